@@ -202,6 +202,13 @@ async fn echo(connection: &Connection, word: &str) -> Result<String, RpcError> {
     Ok(reply.text)
 }
 
+/// Moves the clock forward, so that a test can reach a timeout that is too long to expire by accident.
+async fn advance_clock(duration: Duration) {
+    tokio::time::pause();
+    tokio::time::advance(duration).await;
+    tokio::time::resume();
+}
+
 /// A client that writes what it likes.
 struct Raw {
     reader: FrameReader<OwnedReadHalf>,

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use tokio::task::JoinSet;
 
 use super::{
-    BULK, CLUSTER, ECHO, LONG, OVERSIZE, RELEASE, Raw, WAIT, client_hello, connect, echo, server,
-    server_at,
+    BULK, CLUSTER, ECHO, LONG, OVERSIZE, RELEASE, Raw, WAIT, advance_clock, client_hello, connect,
+    echo, server, server_at,
 };
 use crate::frame::{Flags, Frame, FrameReader};
 use crate::limits::{BUFFER_BYTES, PAYLOAD_BYTES_MAX};
@@ -254,17 +254,17 @@ async fn neither_clients_nor_silent_connections_keep_nodes_out() {
 
 #[tokio::test]
 async fn an_idle_connection_is_closed_and_a_busy_one_is_not() {
-    let options = ServerOptions {
-        idle_timeout: Duration::from_millis(20),
-        ..ServerOptions::default()
-    };
-    let server = server_at("127.0.0.1:0", options).await;
+    let idle_timeout = ServerOptions::default().idle_timeout;
+    let server = server().await;
     let busy = connect(&server).await;
     let mut idle = Raw::open(&server).await;
-    let waiting = busy.call(WAIT, &(), Bytes::new(), LONG);
+    let waiting = busy.call(WAIT, &(), Bytes::new(), idle_timeout + LONG);
     let releasing = async {
+        server.service.waiting.notified().await;
+        advance_clock(idle_timeout).await;
         assert!(idle.reader.next().await.unwrap().is_none());
-        server.service.permits.add_permits(1);
+        // The server still reads requests from the busy connection.
+        busy.call(RELEASE, &(), Bytes::new(), LONG).await.unwrap();
     };
     tokio::join!(waiting, releasing).0.unwrap();
 }

@@ -1,12 +1,12 @@
 //! Connections under TLS: who may talk to whom, and what those hear who may not.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use tokio::io::AsyncReadExt;
 
-use super::{CLUSTER, LONG, PROVE, Raw, Server, client_hello, echo, server, server_at, text};
+use super::{
+    CLUSTER, LONG, PROVE, Raw, Server, advance_clock, client_hello, echo, server, server_at, text,
+};
 use crate::ErrorCode;
 use crate::frame::Frame;
 use crate::limits::BUFFER_BYTES;
@@ -227,12 +227,9 @@ async fn prove(connection: &Connection) {
 #[tokio::test]
 async fn who_proves_nothing_is_sent_away_and_who_does_stays() {
     let ca = Ca::new();
-    let server = ca
-        .server_with(ServerOptions {
-            unproved_timeout: Duration::from_millis(500),
-            ..ServerOptions::default()
-        })
-        .await;
+    let options = ServerOptions::default();
+    let step = options.unproved_timeout / 4;
+    let server = ca.server_with(options).await;
     let certified = with(ca.node("127.0.0.1", Some(Role::Datanode)));
     let hello = Hello::new("datanode", Some(CLUSTER), 1);
     let certified = Connection::connect(&server.address, hello, certified)
@@ -243,7 +240,9 @@ async fn who_proves_nothing_is_sent_away_and_who_does_stays() {
     prove(&proved).await;
     let (unproved, idle) = (guest().await.unwrap(), guest().await.unwrap());
     // However busy it is.
-    while echo(&unproved, "x").await.is_ok() {}
+    while echo(&unproved, "x").await.is_ok() {
+        advance_clock(step).await;
+    }
     while echo(&idle, "x").await.is_ok() {}
     assert_eq!(echo(&proved, "x").await.unwrap(), "x");
     assert_eq!(echo(&certified, "x").await.unwrap(), "x");
