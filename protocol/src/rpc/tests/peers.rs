@@ -7,14 +7,20 @@ use futures::FutureExt;
 use tokio::task::{JoinSet, yield_now};
 use tokio::time::timeout;
 
-use super::{CLUSTER, ECHO, LONG, client_hello, server, server_at};
+use super::{CLUSTER, ECHO, LONG, Server, client_hello, server, server_at};
 use crate::ErrorCode;
 use crate::frame::{Flags, Frame};
 use crate::rpc::{ConnectionOptions, FramedStream, Hello, Peers, ServerOptions};
 
+/// Listens on a loopback address that belongs to this process, so that other processes cannot take its port while it is down.
+async fn restartable_server() -> Server {
+    let [_, a, b, c] = std::process::id().to_be_bytes();
+    server_at(&format!("127.{a}.{b}.{c}:0"), ServerOptions::default()).await
+}
+
 #[tokio::test]
 async fn peers_share_a_connection_and_dial_again_when_it_breaks() {
-    let mut first = server().await;
+    let mut first = restartable_server().await;
     let peers = Peers::new(client_hello(), ConnectionOptions::default());
     let mut calls = JoinSet::new();
     for _ in 0..50 {
@@ -51,7 +57,7 @@ async fn peers_share_a_connection_and_dial_again_when_it_breaks() {
 
 #[tokio::test]
 async fn peers_leave_an_unreachable_address_alone_for_a_moment() {
-    let mut server = server().await;
+    let mut server = restartable_server().await;
     server.task.shutdown().await;
     let peers = Peers::new(client_hello(), ConnectionOptions::default());
     let first = peers.get(&server.address).await.unwrap_err();
