@@ -56,7 +56,10 @@ class Identity(Case):
         write(Stored(self.a, "/t/File"), b"second")
         refused("ignore case", *command)
         self.assertEqual(run("cat", "disk/t/file", "disk/t/dir/inner").stdout, "firstfirst")
-        refused("File exists", "sync", self.a.url("/t"), "file:disk/new")
+        # In a new subdirectory no lookup precedes the copies, so the second rename always finds the collision.
+        refused("File exists", "sync", self.a.url("/"), "file:disk/new")
+        copies = {it.name: it.read_text() for it in Path("disk/new/t").iterdir() if it.is_file()}
+        self.assertIn(copies, [{"file": "first"}, {"File": "second"}])
         self.a.refused("ignore case", "get", "-f", "/t", "disk/got")
         for _ in range(2):
             self.a.dfs("get", "-f", "/t", ".")
