@@ -67,6 +67,7 @@ impl WriteBehind {
         };
         let mut entry = entry(OperationKind::Truncate(truncate), now);
         entry.awaits_content = awaits_content;
+        entry.expected.source_version = state.seen_version(inode);
         let receipt = state.push(permit, entry, Vec::new());
         state.note_step(inode, receipt.seq);
         drop(state);

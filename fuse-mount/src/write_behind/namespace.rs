@@ -240,6 +240,7 @@ impl WriteBehind {
         let now = state.now();
         let mut entry = entry(OperationKind::Unlink(Unlink { location }), now);
         (entry.origin, entry.expected.source) = (Some(origin), named.inode.0);
+        entry.expected.source_version = state.seen_version(named.inode);
         entry.expected.keeps_link = state.has_other_link(named.inode);
         let receipt = state.push(permit, entry, vec![parent]);
         let step = receipt.seq;
@@ -339,7 +340,9 @@ impl WriteBehind {
         let now = state.now();
         let mut entry = entry(OperationKind::Rename(rename), now);
         (entry.origin, entry.expected.source) = (Some(origin), source.inode.0);
+        entry.expected.source_version = state.seen_version(source.inode);
         entry.expected.target = target.map_or(0, |it| it.inode.0);
+        entry.expected.target_version = target.map_or(0, |it| state.seen_version(it.inode));
         entry.expected.keeps_link = target.is_some_and(|it| state.has_other_link(it.inode));
         let receipt = state.push(permit, entry, both.to_vec());
         let step = receipt.seq;
@@ -443,6 +446,15 @@ impl State {
             self.gone.clear();
         }
         self.gone.insert(inode);
+    }
+
+    /// The version of a file that no other client can have changed since; 0 for any other inode.
+    pub(super) fn seen_version(&self, inode: InodeId) -> u64 {
+        let own = self
+            .own
+            .get(&inode)
+            .filter(|_| self.covered.contains(&inode));
+        own.map_or(0, |it| it.attributes.version)
     }
 
     fn add(&mut self, directory: InodeId, name: &[u8], named: Dirent, at: (u64, u64)) {

@@ -27,16 +27,18 @@ pub(super) fn check_late(
     step: &OperationKind,
     expected: JournalStep,
 ) -> Result<(), OpError> {
-    let check = |place, inode, keeps_link| check_name(txn, ctx, place, InodeId(inode), keeps_link);
+    let source = (InodeId(expected.source), expected.source_version);
+    let target = (InodeId(expected.target), expected.target_version);
+    let check = |place, seen, keeps_link| check_name(txn, ctx, place, seen, keeps_link);
     match step {
-        OperationKind::Unlink(it) => check(&it.location, expected.source, expected.keeps_link),
-        OperationKind::Rmdir(it) => check(&it.location, expected.source, false),
+        OperationKind::Unlink(it) => check(&it.location, source, expected.keeps_link),
+        OperationKind::Rmdir(it) => check(&it.location, source, false),
         OperationKind::Rename(it) => {
-            check(&it.source, expected.source, false)?;
-            check(&it.target, expected.target, expected.keeps_link)
+            check(&it.source, source, false)?;
+            check(&it.target, target, expected.keeps_link)
         }
         OperationKind::Truncate(it) => match store::inode::get(txn, InodeId(it.location.inode))? {
-            Some(file) => check_content(ctx, &file),
+            Some(file) => check_content(ctx, &file, expected.source_version),
             None => Ok(()),
         },
         OperationKind::SetAttributes(it)
@@ -81,7 +83,7 @@ fn check_name(
     txn: &Txn,
     ctx: &Context,
     place: &Location,
-    expected: InodeId,
+    (expected, seen_version): (InodeId, u64),
     keeps_link: bool,
 ) -> Result<(), OpError> {
     let Some(dirent) = store::dirent::get(txn, InodeId(place.inode), &place.path)? else {
@@ -92,14 +94,20 @@ fn check_name(
     }
     match store::inode::get(txn, expected)? {
         Some(file) if keeps_link && file.nlink < 2 => conflict("it is the file's last name now"),
-        Some(file) => check_content(ctx, &file),
+        Some(file) => check_content(ctx, &file, seen_version),
         None => Ok(()),
     }
 }
 
-fn check_content(ctx: &Context, file: &InodeRecord) -> Result<(), OpError> {
+/// The version also decides while the cluster's time stands still, as after a clock has jumped back.
+fn check_content(ctx: &Context, file: &InodeRecord, seen_version: u64) -> Result<(), OpError> {
     let is_by_other = ![0, ctx.session.0].contains(&file.changed_by);
-    if is_by_other && inode::changed_ms(file) > ctx.stamp.at_ns / 1_000_000 {
+    // Any change of the content drops an object record.
+    let is_unseen = ctx.stamp.level >= level::V0_6
+        && seen_version != 0
+        && file.object_record.is_empty()
+        && inode::content_version(file) > seen_version;
+    if is_by_other && (is_unseen || inode::changed_ms(file) > ctx.stamp.at_ns / 1_000_000) {
         return conflict("another client has written to the file since");
     }
     Ok(())

@@ -65,6 +65,13 @@ pub struct JournalStep {
     /// Its group.
     #[prost(uint32, tag = "7")]
     pub gid: u32,
+    /// The version that the mount saw of the source, or of the file that the step empties; 0 if it
+    /// saw none. From level 17, content that another client wrote after it is a conflict.
+    #[prost(uint64, tag = "8")]
+    pub source_version: u64,
+    /// The same for the target.
+    #[prost(uint64, tag = "9")]
+    pub target_version: u64,
 }
 
 #[cfg(test)]
@@ -83,6 +90,8 @@ mod tests {
             mode: 5,
             uid: 6,
             gid: 7,
+            source_version: 8,
+            target_version: 9,
         }];
         let journal = Some(JournalBatch {
             session: 1,
@@ -99,8 +108,8 @@ mod tests {
             }
             .encode_to_vec(),
             [
-                0x82, 0x19, 22, 8, 1, 18, 14, 8, 2, 16, 3, 24, 4, 32, 1, 40, 5, 48, 6, 56, 7, 24,
-                1, 32, 1
+                0x82, 0x19, 26, 8, 1, 18, 18, 8, 2, 16, 3, 24, 4, 32, 1, 40, 5, 48, 6, 56, 7, 64,
+                8, 72, 9, 24, 1, 32, 1
             ]
         );
     }

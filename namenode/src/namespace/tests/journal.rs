@@ -3,7 +3,9 @@
 use cairn_protocol::inode_handle::NamesInodes;
 use cairn_protocol::messages::common::Location;
 use cairn_protocol::messages::journal::{JournalBatch, JournalStep};
-use cairn_protocol::messages::operation::{OperationKind, SetAttributes, Step, WriteBehind};
+use cairn_protocol::messages::operation::{
+    OperationKind, SetAttributes, Step, Truncate, WriteBehind,
+};
 use cairn_protocol::{ErrorCode, level};
 
 use super::world::{World, mkdir, user};
@@ -23,9 +25,19 @@ fn send_step(
     position: u64,
     kind: OperationKind,
 ) -> Option<ErrorCode> {
-    let unproved = Vec::from_iter(kind.named_inodes());
-    let (mut journal, mut step) = (JournalBatch::default(), JournalStep::default());
+    let mut step = JournalStep::default();
     step.position = position;
+    send_expecting(world, session, step, kind)
+}
+
+fn send_expecting(
+    world: &mut World,
+    session: u64,
+    step: JournalStep,
+    kind: OperationKind,
+) -> Option<ErrorCode> {
+    let unproved = Vec::from_iter(kind.named_inodes());
+    let mut journal = JournalBatch::default();
     (journal.session, journal.steps) = (session, vec![step]);
     let steps = vec![Step {
         operation: kind.into(),
@@ -100,4 +112,27 @@ fn an_applied_step_needs_no_path_to_its_inode() {
         send_step(&mut world, ended, 2, set),
         Some(ErrorCode::NotFound)
     );
+}
+
+#[test]
+fn a_late_truncation_spares_newer_content_while_the_time_stands_still() {
+    let mut world = World::new();
+    let ended = work_and_end(&mut world, "");
+    world.command(CommandKind::RaiseLevel(RaiseLevel { level: level::V0_6 }));
+    let seen = world.create(&user(0), "/file").unwrap().attributes;
+    let resize = |size| {
+        OperationKind::Truncate(Truncate {
+            location: Location::inode(seen.inode.into()),
+            size,
+            written_ms: 0,
+        })
+    };
+    let newer = world.change(&user(0), resize(5)).unwrap().attributes;
+    let conflict = Some(ErrorCode::PreconditionFailed);
+    for (version, code, size) in [(seen.version, conflict, 5), (newer.version, None, 0)] {
+        let mut step = JournalStep::default();
+        (step.position, step.source_version) = (2, version);
+        assert_eq!(send_expecting(&mut world, ended, step, resize(0)), code);
+        assert_eq!(world.stat(&user(0), "/file").unwrap().size, size);
+    }
 }
