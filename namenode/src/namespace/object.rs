@@ -2,7 +2,7 @@
 //! leaves its bucket.
 
 use cairn_protocol::ErrorCode;
-use cairn_protocol::messages::common::{Caller, Location};
+use cairn_protocol::messages::common::{Caller, InodeKind, Location};
 use cairn_protocol::messages::object::{InodeVersion, ObjectLocation, XATTRS_MAX, check_key};
 use cairn_protocol::snapshot::DIRECTORY_NAME;
 
@@ -100,6 +100,13 @@ impl<'a> KeyWalk<'a> {
     /// The object at the key.
     pub(super) fn object(&self) -> Option<&Node> {
         self.target().filter(|node| is_object(&node.inode))
+    }
+
+    /// The symbolic link at the key.
+    pub(super) fn link(&self) -> Option<&Node> {
+        let is_named = self.is_complete() && !self.is_directory;
+        let found = self.found.as_ref().filter(|_| is_named);
+        found.filter(|node| node.inode.kind == InodeKind::Symlink as i32)
     }
 
     /// Fails if an entry of another kind keeps the key from having an object.

@@ -21,7 +21,9 @@ pub(super) fn apply(
     let done = Ok(OutcomeKind::Done(Done {}).into());
     let walk = KeyWalk::new(txn, &ctx.caller, &cmd.object)?;
     walk.check_version(cmd.if_version)?;
-    let Some(mut node) = walk.object().cloned() else {
+    // A link is no object, but it can fail listings, and a client of S3 has no other remedy.
+    let link = walk.link().filter(|_| ctx.stamp.level >= level::V0_6);
+    let Some(mut node) = walk.object().or(link).cloned() else {
         return done;
     };
     if txn.cluster().feature_level >= level::RESTORES && is_upload(txn, &walk, &node)? {

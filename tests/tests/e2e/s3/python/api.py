@@ -319,6 +319,8 @@ def links_do_not_lead_out_of_a_bucket():
     dfs("rm", f"{ROOT}/mounted")
     dfs("ln", "-s", "/outside/file", f"{ROOT}/file")
     assert (outcome(get, s3, "file"), outcome(keys, s3)) == ("NoSuchKey", "InvalidArgument")
+    s3.delete_object(Bucket=BUCKET, Key="file")
+    assert (keys(s3), dfs("ls", ROOT).split()) == ([], ["out"])
     dfs("ln", "-s", "/outside", "/buckets/linked")
     assert s3.get_object(Bucket="linked", Key="file")["Body"].read() == b"private"
     assert outcome(s3.delete_bucket, Bucket="linked") == "InvalidBucketState"
