@@ -105,6 +105,23 @@ pub(crate) struct MountState {
     pub(crate) cache: CacheRecord,
     #[prost(message, required, tag = "17")]
     pub(crate) errors: ErrorRecord,
+    #[prost(message, repeated, tag = "18")]
+    pub(crate) failed_writes: Vec<FailedWriteRecord>,
+}
+
+/// A failed write that the kernel may still follow with a truncation.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct FailedWriteRecord {
+    #[prost(uint64, tag = "1")]
+    pub(crate) inode: u64,
+    #[prost(uint64, tag = "2")]
+    pub(crate) request: u64,
+    #[prost(uint64, tag = "3")]
+    pub(crate) handle: u64,
+    #[prost(uint64, tag = "4")]
+    pub(crate) offset: u64,
+    #[prost(bool, tag = "5")]
+    pub(crate) has_o_direct: bool,
 }
 
 /// An inode that the kernel refers to.

@@ -146,14 +146,15 @@ impl Mount {
             }
             return Ok(Ending::Done);
         }
-        self.succession.prepare(self.mountpoint())?;
+        let retry = self.retry(&options);
+        self.succession
+            .prepare(self.mountpoint(), !retry.is_zero())?;
         if self.fake {
             return Ok(Ending::Done);
         }
         if self.foreground {
             return self.serve_in_foreground(&global, options).await;
         }
-        let retry = self.retry(&options);
         let line = as_helper(std::env::args_os());
         let line = line.unwrap_or_else(|| std::env::args_os().collect());
         spawn_blocking(move || background::start(&line, retry))

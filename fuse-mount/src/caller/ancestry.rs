@@ -12,7 +12,7 @@ use lru::LruCache;
 use rustix::time::{ClockId, clock_gettime};
 use tokio::time::{Instant, timeout};
 
-use super::Thread;
+use super::{Thread, process_ids};
 
 /// How long a thread's ancestors are cached. No thread id is reused that soon.
 const TTL: Duration = Duration::from_secs(1);
@@ -98,9 +98,7 @@ impl Process {
             return Vec::new();
         }
         blocking(move || {
-            let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-            entries
-                .filter_map(|it| it.file_name().to_str()?.parse::<u32>().ok())
+            process_ids()
                 .filter(|&id| range.is_none_or(|range| is_assigned_in(id, range)))
                 .filter_map(|id| Self::of(Thread(id)))
                 .filter(|it| it.parent == parent)

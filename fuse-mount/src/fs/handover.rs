@@ -128,6 +128,7 @@ impl MountedFs {
                 ..self.locks.export()
             },
             waiters: Vec::new(),
+            failed_writes: Vec::new(),
             cache: self
                 .export_cache(&feed.0)
                 .context("the change feed was interrupted")?,

@@ -50,7 +50,33 @@ impl MountedFs {
     }
 
     fn has_no_lock_holders(&self) -> bool {
-        self.holders.is_empty() && !self.has_inherited_locks()
+        self.holders.is_empty() && !self.has_inherited_locks() && self.stranded_holders.is_empty()
+    }
+
+    /// Fails with `EIO` if the thread's program held a lock through a mount that has died.
+    async fn check_not_stranded(&self, thread: Thread) -> Outcome<()> {
+        let is_stranded = || {
+            let chain = self.ancestry.of(thread).unwrap_or_default();
+            self.stranded_holders.has_any(chain.iter().map(|it| it.id))
+        };
+        if self.stranded_holders.is_empty() || !is_stranded() {
+            return Ok(());
+        }
+        self.stranded_holders.refresh().await;
+        match is_stranded() {
+            true => Err(self.refuse_lost_lock(&[thread])),
+            false => Ok(()),
+        }
+    }
+
+    fn refuse_lost_lock(&self, threads: &[Thread]) -> Errno {
+        if self.locks.may_warn() {
+            tracing::warn!(
+                ?threads,
+                "a program has lost a lock, so its changes fail until it unlocks or closes that file"
+            );
+        }
+        Errno::EIO
     }
 
     async fn bind_write(&self, inode: InodeId) -> Outcome<Vec<LockBinding>> {
@@ -98,6 +124,7 @@ impl MountedFs {
             let is_closing = self.holders.is_any_closing();
             let mut bindings = Vec::new();
             for &thread in threads {
+                self.check_not_stranded(thread).await?;
                 bindings.extend(self.bindings_of(thread).await);
                 bindings.extend(self.inherited_binding(thread).await?);
             }
@@ -115,14 +142,7 @@ impl MountedFs {
             if self.client.session_may_live(session) {
                 return Err(to_errno(error));
             }
-            if self.locks.may_warn() {
-                tracing::warn!(
-                    ?threads,
-                    "a program has lost a lock, so its changes fail until it unlocks or closes \
-                     that file"
-                );
-            }
-            return Err(Errno::EIO);
+            return Err(self.refuse_lost_lock(threads));
         }
     }
 

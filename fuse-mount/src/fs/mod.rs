@@ -80,6 +80,7 @@ use crate::locks::holders::Holders;
 use crate::locks::mmap::Openers;
 use crate::locks::owners::Locks;
 use crate::locks::sqlite_shm::SharedMemory;
+use crate::locks::stranded::StrandedHolders;
 use crate::write_behind::WriteBehind;
 use crate::write_behind::free_space::FreeSpace;
 use crate::write_behind::small_files::SmallFileCache;
@@ -105,6 +106,7 @@ pub struct MountedFs {
     pub(crate) directory_moved: tokio::sync::Notify,
     locks: Locks,
     holders: Holders,
+    pub(crate) stranded_holders: StrandedHolders,
     ancestry: Ancestry,
     shared_memory: SharedMemory,
     pub(crate) openers: Openers,
@@ -180,6 +182,7 @@ impl MountedFs {
             invalidator,
             locks: Locks::default(),
             holders: Holders::default(),
+            stranded_holders: StrandedHolders::default(),
             ancestry: Ancestry::default(),
             shared_memory: SharedMemory::default(),
             openers: Openers::default(),

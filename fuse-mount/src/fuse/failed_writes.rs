@@ -11,6 +11,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use cairn_protocol::ids::InodeId;
 use fuser::{FileHandle, RequestId};
 
+use crate::record::FailedWriteRecord;
+
 /// One request of a write. The kernel numbers those of one write by ascending offsets, and threads
 /// receive them in any order.
 #[derive(Clone, Copy, Debug)]
@@ -29,6 +31,30 @@ pub(super) struct FailedWrites(Mutex<BTreeMap<InodeId, Piece>>);
 impl FailedWrites {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<InodeId, Piece>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the failures, for a successor.
+    pub(super) fn export(&self) -> Vec<FailedWriteRecord> {
+        let record = |(inode, piece): (&InodeId, &Piece)| FailedWriteRecord {
+            inode: inode.0,
+            request: piece.request.0,
+            handle: piece.handle.0,
+            offset: piece.offset,
+            has_o_direct: piece.has_o_direct,
+        };
+        self.lock().iter().map(record).collect()
+    }
+
+    pub(super) fn import(&self, records: &[FailedWriteRecord]) {
+        for it in records {
+            let piece = Piece {
+                request: RequestId(it.request),
+                handle: FileHandle(it.handle),
+                offset: it.offset,
+                has_o_direct: it.has_o_direct,
+            };
+            self.note(InodeId(it.inode), piece);
+        }
     }
 
     /// Forgets a failure if this piece shows that the failed write has returned.
@@ -86,6 +112,19 @@ mod tests {
         failed.note(FILE, piece(13, 100));
         failed.begin(FILE, piece(14, 100));
         assert!(failed.take(FILE, HANDLE).is_none());
+    }
+
+    #[test]
+    fn a_successor_knows_the_failures_of_its_predecessor() {
+        let (failed, successor) = (FailedWrites::default(), FailedWrites::default());
+        failed.note(FILE, piece(11, 100));
+        successor.import(&failed.export());
+        successor.begin(FILE, piece(12, 200));
+        assert!(
+            successor
+                .take(FILE, HANDLE)
+                .is_some_and(|it| it.has_o_direct)
+        );
     }
 
     #[test]

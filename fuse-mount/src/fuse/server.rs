@@ -24,6 +24,7 @@ use tokio::time::{Instant, sleep};
 use tokio_util::task::TaskTracker;
 
 use super::convert::{kernel_inode, lock_type};
+use super::failed_writes::FailedWrites;
 use super::init::Agreement;
 use super::journaling::WaitingRequests;
 use super::notify::{notify, pass_on};
@@ -33,7 +34,7 @@ use super::{Adapter, Interrupts, REQUEST_BYTES_MAX, Workers};
 use crate::coherence::invalidate::InvalidationQueue;
 use crate::fs::{FeedPause, MountedFs};
 use crate::locks::owners::LockCall;
-use crate::record::{Identity, Waiter};
+use crate::record::{FailedWriteRecord, Identity, Waiter};
 use crate::{link, sys};
 
 /// From the kernel's `fuse.h`.
@@ -72,6 +73,7 @@ pub(crate) struct Server {
     /// The clone of the device from which requests are read.
     pub(crate) channel: OwnedFd,
     gate: Arc<Gate>,
+    failed_writes: Arc<FailedWrites>,
     /// fuser's descriptor, which `notifier` keeps open.
     descriptor: RawFd,
     notifier: Notifier,
@@ -83,6 +85,7 @@ pub(crate) struct Server {
 pub(crate) struct Pause<'a> {
     pub(crate) feed: FeedPause<'a>,
     pub(crate) waiters: Vec<Waiter>,
+    pub(crate) failed_writes: Vec<FailedWriteRecord>,
     resume: Resume<'a>,
 }
 
@@ -117,10 +120,11 @@ impl Standby {
         let (waiting, mut rescuer) = (Arc::<WaitingRequests>::default(), JoinSet::new());
         let (requests, tracker) = (waiting.clone(), tasks.clone());
         rescuer.spawn_on(async move { requests.rescue(&tracker).await }, runtime);
+        let failed_writes = Arc::<FailedWrites>::default();
         let adapter = Adapter {
             waiting,
             append_order: Arc::default(),
-            failed_writes: Arc::default(),
+            failed_writes: failed_writes.clone(),
             agreement: Agreement::of(&identity.init_reply),
             fs: fs.clone(),
             runtime: runtime.clone(),
@@ -168,6 +172,7 @@ impl Standby {
             tasks,
             channel,
             gate,
+            failed_writes,
             descriptor,
             notifier,
             thread,
@@ -180,6 +185,11 @@ impl Standby {
             kernel,
             socket,
         })
+    }
+
+    /// Takes over the writes that have failed in the previous process.
+    pub(crate) fn inherit(&self, failed_writes: &[FailedWriteRecord]) {
+        self.server.failed_writes.import(failed_writes);
     }
 
     /// Serves the kernel. `device` is the descriptor that reads no requests.
@@ -255,6 +265,7 @@ impl Server {
                 return Ok(Pause {
                     feed,
                     waiters,
+                    failed_writes: self.failed_writes.export(),
                     resume,
                 });
             }

@@ -1,4 +1,5 @@
 //! Lists the open files in a memory file that the holder keeps, for the successor after a crash.
+//! A mount without a holder lists only its lockers, in a file of its own.
 //!
 //! The file consists of 16-byte slots in native byte order. One `pwrite` changes one slot.
 //!
@@ -76,6 +77,7 @@ pub(crate) struct OpenList {
     flags: CrashFlags,
     slots: BTreeMap<u64, Slot>,
     free: Vec<u64>,
+    lists_files: bool,
 }
 
 impl OpenList {
@@ -106,7 +108,14 @@ impl OpenList {
             flags,
             slots,
             free,
+            lists_files: true,
         })
+    }
+
+    /// Saves the write at each open and close.
+    pub(crate) fn of_lockers_only(mut self) -> Self {
+        self.lists_files = false;
+        self
     }
 
     pub(crate) fn flags(&self) -> CrashFlags {
@@ -153,7 +162,9 @@ impl OpenList {
     }
 
     pub(super) fn set_open(&mut self, inode: InodeId, is_open: bool) {
-        self.update(inode.0, |state| state & !OPEN | u64::from(is_open));
+        if self.lists_files {
+            self.update(inode.0, |state| state & !OPEN | u64::from(is_open));
+        }
     }
 
     pub(crate) fn add_locker(
@@ -180,10 +191,19 @@ impl OpenList {
 
     /// Those from before a crash.
     pub(crate) fn inherited_lockers(&self) -> Vec<Locker> {
+        self.lockers_with(INHERITED)
+    }
+
+    /// Those whose files are open.
+    pub(crate) fn lockers(&self) -> Vec<Locker> {
+        self.lockers_with(OPEN)
+    }
+
+    fn lockers_with(&self, flag: u64) -> Vec<Locker> {
         let slots = self
             .slots
             .range(LOCKER..PROGRAM)
-            .filter(|it| it.1.state & INHERITED != 0);
+            .filter(|it| it.1.state & flag != 0);
         slots
             .map(|(key, Slot { state, .. })| {
                 let handle = key - LOCKER;

@@ -16,13 +16,18 @@ const LINKS: &str = "cairn-journals";
 /// The file beside a link that has the name of the mount's journal. Version 0.4.0 wrote none.
 const NAME_EXTENSION: &str = "name";
 
-/// Has a symbolic link to each directory.
-fn links() -> Option<PathBuf> {
+/// Where this user keeps what lasts until the next boot.
+pub(crate) fn runtime_directory() -> Option<PathBuf> {
     let runtime = match rustix::process::geteuid().is_root() {
         true => "/run".into(),
         false => std::env::var_os("XDG_RUNTIME_DIR")?,
     };
-    Some(Path::new(&runtime).join(LINKS)).filter(|it| it.is_absolute())
+    Some(PathBuf::from(runtime)).filter(|it| it.is_absolute())
+}
+
+/// Has a symbolic link to each directory.
+fn links() -> Option<PathBuf> {
+    Some(runtime_directory()?.join(LINKS))
 }
 
 fn link_of(mountpoint: &Path) -> Option<PathBuf> {

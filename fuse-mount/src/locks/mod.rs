@@ -6,3 +6,4 @@ pub(crate) mod mmap;
 pub(crate) mod owners;
 pub(crate) mod slots;
 pub(crate) mod sqlite_shm;
+pub(crate) mod stranded;

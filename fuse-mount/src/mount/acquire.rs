@@ -16,7 +16,7 @@ use tokio::runtime::Handle;
 use super::connection::{Connection, Snapshot};
 use super::control::{self, holder_flag};
 use super::duplicates;
-use super::mountinfo::mounted_at;
+use super::mountinfo::{is_mount, mounted_at};
 use super::mountpoint::{check_mountpoint, detach};
 use super::systemd::Systemd;
 use crate::config::{HolderAddress, MountConfig, TakeoverConfig};
@@ -139,8 +139,10 @@ impl Peers {
         replayed: &[Journal],
         runtime: &Handle,
     ) -> anyhow::Result<(Arc<MountedFs>, Standby)> {
+        let mut failed_writes = Vec::new();
         let (channel, waiters) = match snapshot {
             Some(Snapshot { channel, mut state }) => {
+                failed_writes = std::mem::take(&mut state.failed_writes);
                 let waiters = std::mem::take(&mut state.waiters);
                 runtime.block_on(fs.import(state))?;
                 (channel, waiters)
@@ -158,6 +160,7 @@ impl Peers {
         };
         let fs = Arc::new(fs);
         let standby = Standby::start(fs.clone(), &connection.identity, channel, &waiters, runtime)?;
+        standby.inherit(&failed_writes);
         ensure!(
             standby.init_reply == connection.identity.init_reply,
             "this program needs other FUSE features than the mount has; unmount and mount again"
@@ -186,9 +189,13 @@ impl Peers {
         if let Some(systemd) = &self.systemd {
             systemd.clear().context("notify systemd")?;
         }
-        match mounted_at(&config.mountpoint) {
-            Some(found) if found.is_cairn() && config.takeover.is_enabled => check_mountpoint(&config.mountpoint).context("the mount's process is too old for a takeover, or is in another container and needs --control")?,
-            _ => check_mountpoint(&config.mountpoint)?,
+        let checked = check_mountpoint(&config.mountpoint);
+        match config.takeover.is_enabled && is_mount(&config.mountpoint) {
+            true => checked.context(
+                "the mount's process is too old for a takeover, or is in another container and \
+                 needs --control",
+            )?,
+            false => checked?,
         }
         let (cluster, lock) = (fs.client.cluster_id(), duplicates::lock(config));
         duplicates::check(config, &cluster, self.replaced.as_deref())?;

@@ -265,6 +265,7 @@ impl Control {
             anyhow::Ok((pause, exported))
         })?;
         state.waiters.clone_from(&pause.waiters);
+        state.failed_writes.clone_from(&pause.failed_writes);
         let state = store(&state)?;
         deliver(
             &[

@@ -17,6 +17,7 @@ use cairn_daemon::disk::{CLUSTER_ID_XATTR, MountEntry};
 use cairn_protocol::checksum::crc32c;
 use rustix::io::Errno;
 
+use super::detached::{self, Announcement};
 use super::mountinfo::superblock_options;
 use super::unmount::is_served;
 use crate::config::MountConfig;
@@ -37,6 +38,20 @@ pub(super) fn label(config: &MountConfig, cluster: &[u8]) -> u32 {
         true => UNSHARED,
         false => UNSHARED + 1 + crc32c(cluster) % (UNSHARED - 1),
     }
+}
+
+/// Keeps a mount known to [`check`] after it has left the mount table.
+pub(super) fn announce(config: &MountConfig, cluster: &[u8], device: &str) -> Option<Announcement> {
+    let table = std::fs::read("/proc/self/mountinfo").unwrap_or_default();
+    let label = label_in(&superblock_options(&table, device)).unwrap_or(label(config, cluster));
+    Announcement::new(label, device)
+        .inspect_err(|error| tracing::debug!(%error, "cannot announce the mount"))
+        .ok()
+}
+
+fn label_in(options: &[String]) -> Option<u32> {
+    let label = |option: &String| option.strip_prefix("max_read=")?.parse().ok();
+    options.iter().find_map(label)
 }
 
 /// Makes the mounts of this machine take turns between [`check`] and mount(2). Blocks.
@@ -80,7 +95,7 @@ pub(super) fn check(
     let mut others = candidates(&table, user, config.allow_other);
     others.retain(|it| Some(it.entry.device.as_str()) != replaced);
     let Some(other) = others.into_iter().find(shows_cluster) else {
-        return Ok(());
+        return check_detached(&table, label(config, cluster), replaced);
     };
     let (there, here) = (&other.entry.point, &config.mountpoint);
     let remedy = if !other.is_accessible {
@@ -97,6 +112,26 @@ pub(super) fn check(
         "the cluster is already mounted at {there:?}, and `cp` or `mv` between two mounts of it \
          can destroy a file. {remedy}. If you need a separate mount, as for other credentials, \
          accept that risk with `-o nosharecache`"
+    )
+}
+
+fn check_detached(table: &[u8], label: u32, replaced: Option<&str>) -> anyhow::Result<()> {
+    let all = MountEntry::parse(table);
+    // Any user can announce a device, but only a hidden Cairn mount counts among those in the table.
+    let listed = all
+        .iter()
+        .filter(|it| !it.is_cairn() || !it.is_hidden(&all));
+    let listed = listed
+        .map(|it| it.device.as_str())
+        .chain(replaced)
+        .collect();
+    let Some(process) = detached::find_user(label, &listed) else {
+        return Ok(());
+    };
+    bail!(
+        "process {process} still works in an earlier mount of the cluster, which was detached or \
+         covered, and `cp` or `mv` between two mounts of it can destroy a file. Make that process \
+         leave the directory, or end it. To accept that risk instead, give `-o nosharecache`"
     )
 }
 
@@ -117,9 +152,8 @@ fn candidates(table: &[u8], user: u32, allow_other: bool) -> Vec<Candidate> {
     visible.retain(|it| devices.insert(it.device.clone()));
     let describe = |entry: &MountEntry| {
         let options = superblock_options(table, &entry.device);
-        let label = |option: &String| option.strip_prefix("max_read=")?.parse().ok();
         Candidate {
-            label: options.iter().find_map(label),
+            label: label_in(&options),
             is_accessible: entry.user == Some(user) || options.iter().any(|it| it == "allow_other"),
             entry: entry.clone(),
         }

@@ -4,8 +4,10 @@ mod acquire;
 mod connection;
 mod control;
 mod cwd;
+mod detached;
 mod duplicates;
 mod journals;
+mod lock_lists;
 mod mountinfo;
 mod mountpoint;
 mod requests;
@@ -75,6 +77,7 @@ pub struct Mount {
     flusher: Tasks,
     /// Reports the final result to the process that unmounts. `None` if it could not be bound.
     exit_socket: Option<ExitSocket>,
+    _announcement: Option<detached::Announcement>,
     /// The mount's entry in the mount table at the start.
     entry: Option<MountEntry>,
     config: MountConfig,
@@ -110,6 +113,8 @@ impl Mount {
                 anyhow::Ok(())
             });
         }
+        let device = &connection.identity.device;
+        let announcement = duplicates::announce(&config, &connection.identity.cluster, device);
         let exit_socket = ExitSocket::of(&mountpoint);
         let exit_socket = exit_socket.inspect_err(
             |error| tracing::debug!(%error, "cannot create the socket that `dfs umount` waits on"),
@@ -146,6 +151,7 @@ impl Mount {
             keepers,
             flusher,
             exit_socket: exit_socket.ok(),
+            _announcement: announcement,
             entry,
             config,
         })
@@ -229,7 +235,8 @@ impl Mount {
     pub async fn finish(mut self) -> anyhow::Result<()> {
         // After an unmount no takeover can succeed, so the last commits need not wait for the thread.
         self.stop_control.cancel();
-        let _control = match self.has_ended() {
+        let has_ended = self.has_ended();
+        let _control = match has_ended {
             true => None,
             false => self.stop_control().await,
         };
@@ -263,6 +270,9 @@ impl Mount {
                 committed.context("commit pending writes")
             }
         };
+        if has_ended {
+            lock_lists::remove_obsolete();
+        }
         if let Some(exit_socket) = &self.exit_socket {
             let word = committed.as_ref().err();
             exit_socket.say(&word.map(|error| format!("{error:#}")).unwrap_or_default());
@@ -327,6 +337,8 @@ fn serve(
     };
     if is_held {
         fs.keep_open_list(OpenList::read(connection.open_list.try_clone()?)?)?;
+    } else if let Err(error) = lock_lists::start(&fs, &config.mountpoint, &connection.identity) {
+        tracing::debug!(%error, "cannot list the mount's locks for a mount after a crash");
     }
     for journal in replayed {
         // It is empty, and the next mount tries again.
@@ -394,6 +406,7 @@ async fn look_after(fs: Arc<MountedFs>) {
         loop {
             sleep(fs.keeper_pause()).await;
             fs.release_left_locks().await;
+            fs.stranded_holders.refresh().await;
         }
     };
     let reads = async {

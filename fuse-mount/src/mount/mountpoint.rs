@@ -75,12 +75,6 @@ pub fn check_mountpoint(mountpoint: &Path) -> anyhow::Result<()> {
         }
         writable.with_context(|| format!("{shown} must be writable by the user who mounts"))?;
     }
-    let mut entries = std::fs::read_dir(&path).with_context(|| format!("list {shown}"))?;
-    if entries.next().is_some() {
-        bail!(
-            "{shown} is not empty, and a mount would hide its contents; choose an empty directory"
-        );
-    }
     Ok(())
 }
 

@@ -22,7 +22,7 @@ use super::mountinfo::mounted_at;
 
 /// Distinguishes a file system from later ones with the same device number. Returns `None` once no
 /// mount in any namespace shows it, or without sysfs.
-fn instance(device: &str) -> Option<u64> {
+pub(super) fn instance(device: &str) -> Option<u64> {
     let found = std::fs::metadata(format!("/sys/class/bdi/{device}"));
     found.ok().map(|found| found.ino())
 }

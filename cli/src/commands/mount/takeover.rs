@@ -8,6 +8,8 @@ use cairn_fuse_mount::{
 };
 use clap::Args;
 
+use crate::session::complain;
+
 #[derive(Debug, Args)]
 pub(super) struct Takeover {
     /// Replace the process of the mount at MOUNTPOINT without disturbing programs, or recover the
@@ -52,7 +54,10 @@ impl Takeover {
     }
 
     /// Checks the mount point, but does not access a mount that may have no process.
-    pub(super) fn prepare(&self, mountpoint: &Path) -> anyhow::Result<()> {
+    ///
+    /// A mount that `waits` for the cluster, as at boot, covers what the directory contains. If it
+    /// failed, every service would go on to write there.
+    pub(super) fn prepare(&self, mountpoint: &Path, waits: bool) -> anyhow::Result<()> {
         if self.takeover && is_mount(mountpoint) {
             return Ok(());
         }
@@ -60,7 +65,19 @@ impl Takeover {
             std::fs::create_dir_all(mountpoint)
                 .with_context(|| format!("create {}", mountpoint.display()))?;
         }
-        check_mountpoint(mountpoint)
+        check_mountpoint(mountpoint)?;
+        let shown = mountpoint.display();
+        let mut entries = std::fs::read_dir(mountpoint).with_context(|| format!("list {shown}"))?;
+        if entries.next().is_some() {
+            ensure!(
+                waits,
+                "{shown} is not empty, and a mount would hide its contents; choose an empty directory"
+            );
+            complain(format!(
+                "{shown} is not empty; the mount hides those files, which are not in the cluster"
+            ));
+        }
+        Ok(())
     }
 
     pub(super) fn check_served(&self, mountpoint: &Path) -> anyhow::Result<()> {

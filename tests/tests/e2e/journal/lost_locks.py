@@ -191,6 +191,27 @@ class Cases(NetworkRig):
         child.run("os.unlink('new')", "EIO")
         self.assertEqual(sorted(os.listdir(self.other / "d")), ["lock", "new", "shell"])
 
+    def test_a_new_mount_after_a_crash_stops_the_programs_that_held_locks(self):
+        self.up()
+        server = self.mount()
+        self.shell("mkdir top/d; touch top/d/old; sync top/d")
+        child = Script(self, 'exec 9>shell; flock 9; $PYTHON "$LOOP"; true')
+        program, bystander = Program(self, self.top / "d"), Program(self, self.top / "d")
+        program.run("lock = os.open('lock', os.O_CREAT | os.O_RDWR); fcntl.lockf(lock, fcntl.LOCK_EX)")
+        bystander.run("old = os.open('old', os.O_RDWR)")
+        for _ in range(2):
+            stop(server)
+            server = self.mount()
+            for each in child, program, bystander:
+                each.run(f"os.chdir({str(self.top / 'd')!r})")
+            child.run("os.rename('old', 'stolen')", "EIO")
+            program.run("os.unlink('old')", "EIO")
+        bystander.run("os.rename('old', 'moved')")
+        program.attempt("os.close(lock)")
+        program.run("os.rename('moved', 'new'); os.fsync(os.open('.', os.O_RDONLY))")
+        child.run("os.unlink('new')", "EIO")
+        self.assertEqual(self.dfs("ls", "/d").split(), ["lock", "new", "shell"])
+
     def test_a_late_write_conflicts_only_with_what_its_mount_has_not_seen(self):
         self.prepare("-owsync")
         self.shell("cd top; echo first | tee punched cloned contested")

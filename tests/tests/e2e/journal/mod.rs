@@ -100,6 +100,7 @@ cases! { "lost_locks.py":
     a_lost_lock_stops_the_children_that_inherited_it,
     an_evicted_lock_holder_stays_stopped_across_takeovers,
     a_lock_that_ends_between_a_crash_and_the_recovery_stops_its_program,
+    a_new_mount_after_a_crash_stops_the_programs_that_held_locks,
     a_late_write_conflicts_only_with_what_its_mount_has_not_seen,
 }
 

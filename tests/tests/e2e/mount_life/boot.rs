@@ -15,11 +15,12 @@ mount.cairn cairn:/ netdev -o rw,_netdev,timeout=1s 2>netdev.said & netdev=$!
 mount.cairn cairn:/ plain -o rw,timeout=1s 2>plain.said & plain=$!
 refused 'no namenode answers' mount.cairn cairn:/ never -o _netdev,timeout=1s,retry=1s
 refused 'omit --foreground' dfs mount -f never -o retry=1s
-for each in unit netdev plain; do await waits $each.said; done
+for each in unit netdev plain; do await waits $each.said; touch $each/early; done
 
 dfs up --dir cluster --port "$PORT" --http 0 --s3 0 --namenodes 1 --datanodes 1 >up.log 2>&1 &
 for process in $unit $netdev $plain; do wait $process; done
 test "$(grep -c fuse.cairn /proc/self/mounts)" = 3
+for each in unit netdev plain; do grep -q 'the mount hides those files' $each.said; done
 
 # Waiting would not help here.
 refused 'nowhere/log' mount.cairn cairn:/ never -o _netdev,log=nowhere/log

@@ -39,6 +39,11 @@ umount -i b; mount --bind a/part b; dfs umount a
 refused 'only a part' dfs mount a
 dfs umount b
 
+# A detached mount counts while a program has a directory of it open, but not for a file.
+dfs mount a; exec 8<a/part 9<a/file; umount -i -l a
+refused 'still works in an earlier mount' dfs mount a 8<&- 9<&-
+exec 8<&-; dfs mount a 9<&-; exec 9<&-; dfs umount a
+
 # A frozen mount counts, and a dead one does not.
 dfs mount -f a & process=$!
 await test -e a/file
