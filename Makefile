@@ -15,7 +15,6 @@ CI_STEPS := '&checks' tier-ci test-hadoop-contract demo-small three-machines tes
 PACKAGED_BUILD := prebuilt=$$CAIRN_CACHE/rocksdb-$$CAIRN_ROCKSDB_VERSION-prebuilt && \
 	{ [ ! -f "$$prebuilt/librocksdb.a" ] || ROCKSDB_LIB_DIR=$$prebuilt; } && \
 	CARGO_PROFILE_RELEASE_LTO=thin cargo build --locked --release -p cairn-cli
-LAST_RELEASE := 87a23fb0
 
 # No target in this file makes a file of its name.
 .PHONY: $(shell sed -nE 's/^([a-z][a-z0-9 -]*):.*/\1/p' Makefile)
@@ -34,7 +33,7 @@ test-tools: ## Lists and installs the programs that test-ci runs, among them Deb
 	@scripts/tools --install $(TOOLS)
 
 test-ci: ## What CI runs: test, the lints, and the tests that need root or other programs.
-	@scripts/steps debug -- test $(CI_STEPS) 'test-upgrade RELEASES=$(LAST_RELEASE)'
+	@scripts/steps debug -- test $(CI_STEPS) test-upgrade
 
 test-long: ## All tests, with the heavy drills and the release packages; before a release.
 	@export NEW_SEED=$${NEW_SEED:-$$((RANDOM << 15 | RANDOM))} && echo "NEW_SEED=$$NEW_SEED" && \
@@ -89,7 +88,7 @@ checks:
 	@SIM_TIMEOUT=1800 scripts/steps last-release fmt-check clippy sim-build lint check-deps doctests doc-api test-bench sim
 
 last-release: bootstrap-debug
-	@scripts/test-upgrade --build $(LAST_RELEASE)
+	@scripts/test-upgrade --build
 
 # These prove nothing without their tools, so a missing one fails them.
 test-long test-guest test-deploy test-csi test-hbase test-power test-shares test-lifecycle test-arm64 mount-proof: export CAIRN_TOOLS ?= required
@@ -115,18 +114,6 @@ check-deps: bootstrap-debug # Checks the licences, sources and duplicate version
 tier-test tier-ci tier-long tier-check: debug # The Rust tests of one profile in .config/nextest.toml.
 	@scripts/run-tests $(@:tier-%=%)
 
-# Other names for the targets above.
-http-clients: TOOLS = curl jars webhdfs-js
-hdfs-clients: TOOLS = python jars hadoop hdfs-cli rclone
-s3-clients: TOOLS = python aws rclone s3cmd s5cmd
-web-tools: TOOLS = chromium playwright schemathesis
-identity-tools: TOOLS = kdc issuer
-http-clients hdfs-clients s3-clients web-tools identity-tools:
-	@scripts/tools --install $(TOOLS)
-unit: debug
-	@scripts/run-tests $(or $(TEST_PROFILE),short)
-quick-tests: tier-check
-
 doctests: bootstrap-debug
 	@$(ENV) cargo test $(TESTED) --doc --quiet
 
@@ -143,7 +130,6 @@ test-csi: debug # csi-sanity and the other tests of the CSI driver; needs root a
 	@tests/csi/run
 
 test-network: debug # Firewalls around mounts and datanodes; needs root.
-	@scripts/test-upgrade --build 9906d3cb
 	@tests/network/run
 
 test-proxy: debug # Jobs, S3 and the console behind nginx, while gateways are killed; needs root.
@@ -153,7 +139,6 @@ test-lifecycle: debug # MinIO's mc and Terraform set and read lifecycle rules; n
 	@tests/http/run lifecycle
 
 test-power: debug # Real power cuts under databases and uploads; needs root: make test-power CUTS=5
-	@scripts/test-upgrade --build 9906d3cb
 	@tests/power/run
 
 test-shares: debug # Samba and Ganesha on a mount, with the settings of the guide; needs root.
@@ -175,8 +160,8 @@ test-python: bootstrap-debug # Packs the debug build as a wheel, and tests it in
 test-pip-git: bootstrap-debug # Installs the committed tree with pip from its git URL, and tests that.
 	@$(ENV) env -u ROCKSDB_LIB_DIR -u ROCKSDB_STATIC CARGO_TARGET_DIR="$$CARGO_TARGET_DIR-install" scripts/test-python "git+file://$$PWD"
 
-test-upgrade: debug # Upgrades and downgrades a cluster of each release under load; needs root.
-	@scripts/test-upgrade $(RELEASES)
+test-upgrade: debug # Upgrades and downgrades a cluster of the last release under load; needs root.
+	@scripts/test-upgrade
 
 test-hadoop-contract: debug # Hadoop's file system contract tests; needs root.
 	@tests/hadoop/suites contract

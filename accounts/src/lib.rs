@@ -20,10 +20,9 @@ use cairn_client::{Error, FileSystem, Subject, normalise};
 use cairn_daemon::cache::ExpiringCache;
 use cairn_daemon::users::{NameService, NameServiceError, UserIds, Users};
 use cairn_protocol::messages::common::Caller;
-use cairn_protocol::messages::login::LoginMethodsExtension;
 use cairn_protocol::messages::names::{NameEntry, NameKind};
 use cairn_protocol::names::{UNREGISTERED_ID, check_name, is_table_id};
-use cairn_protocol::{ErrorCode, Failure, Method, level};
+use cairn_protocol::{ErrorCode, Failure};
 
 /// The access(2) bits that are needed to create an entry in a directory.
 const WRITE_AND_SEARCH: u32 = 0o3;
@@ -49,8 +48,8 @@ impl Accounts {
     /// The identity of the user `name`. Never registers: an unknown name gets [`UNREGISTERED_ID`].
     ///
     /// # Errors
-    /// `Unauthenticated` if the name is unknown and the table cannot take it, because it is invalid
-    /// or the feature level is too low. `Unavailable` if the name service fails.
+    /// `Unauthenticated` if the name is unknown and the table cannot take it, because it is invalid.
+    /// `Unavailable` if the name service fails.
     pub async fn caller(&self, fs: &FileSystem, name: &str) -> Result<Caller, Error> {
         let local = self.local_user(name).await;
         if let Ok(Some(ids)) = &local
@@ -61,21 +60,17 @@ impl Accounts {
         let cached = self.table_by_name.get(name);
         let cached = cached.filter(|ids| ids.user.is_some() || matches!(local, Ok(Some(_))));
         let table = match cached {
-            Some(ids) => Some(ids),
-            None => self.fetch(fs, &[name]).await?.map(|found| found[name]),
+            Some(ids) => ids,
+            None => self.fetch(fs, &[name]).await?[name],
         };
-        if let Some(uid) = table.and_then(|ids| ids.user) {
+        if let Some(uid) = table.user {
             return Ok(caller(UserIds::private(uid)));
         }
         if let Some(ids) = local? {
             return Ok(caller(ids));
         }
         let reason = match check_name(name) {
-            Ok(()) if table.is_some() => return Ok(caller(UserIds::private(UNREGISTERED_ID))),
-            Ok(()) => format!(
-                "other names need feature level {} (`dfs admin upgrade`)",
-                level::HDFS
-            ),
+            Ok(()) => return Ok(caller(UserIds::private(UNREGISTERED_ID))),
             Err(failure) => failure.message,
         };
         let message = format!(
@@ -216,10 +211,7 @@ impl Accounts {
         groups: &[&str],
         is_shared: bool,
     ) -> Result<Users, Error> {
-        let table = self
-            .fetch(fs, &[users, groups].concat())
-            .await?
-            .unwrap_or_default();
+        let table = self.fetch(fs, &[users, groups].concat()).await?;
         let in_table = |name: &str| table.get(name).copied().unwrap_or_default();
         let mut snapshot = Users::default();
         for &name in users {
@@ -247,17 +239,17 @@ impl Accounts {
         Ok(snapshot)
     }
 
-    /// Asks the table about each name, and refreshes the cache. `None` if there is no table.
+    /// Asks the table about each name, and refreshes the cache.
     async fn fetch<'a>(
         &self,
         fs: &FileSystem,
         names: &[&'a str],
-    ) -> Result<Option<BTreeMap<&'a str, TableIds>>, Error> {
+    ) -> Result<BTreeMap<&'a str, TableIds>, Error> {
         let mut valid = names.to_vec();
         valid.retain(|name| check_name(name).is_ok());
-        let entries = if_supported(fs.look_up_names(&valid, &[]).await)?;
+        let entries = fs.look_up_names(&valid, &[]).await?;
         let mut found = BTreeMap::from_iter(names.iter().map(|&name| (name, TableIds::default())));
-        for entry in entries.iter().flatten() {
+        for entry in &entries {
             match (found.get_mut(entry.name.as_str()), entry.kind()) {
                 (Some(ids), NameKind::User) => ids.user = Some(entry.id),
                 (Some(ids), NameKind::Group) => ids.group = Some(entry.id),
@@ -267,7 +259,7 @@ impl Accounts {
         for name in valid {
             self.table_by_name.insert(name.to_owned(), found[name]);
         }
-        Ok(entries.map(|_| found))
+        Ok(found)
     }
 
     /// The table's entries for those of `ids` that have one.
@@ -283,7 +275,7 @@ impl Accounts {
                 None => missing.push(id),
             }
         }
-        for entry in if_supported(fs.look_up_names(&[], &missing).await)?.unwrap_or_default() {
+        for entry in fs.look_up_names(&[], &missing).await? {
             self.table_by_id.insert(entry.id, entry.clone());
             found.insert(entry.id, entry);
         }
@@ -292,9 +284,11 @@ impl Accounts {
 }
 
 async fn separates_groups(fs: &FileSystem) -> Result<bool, Error> {
-    let methods: Option<LoginMethodsExtension> =
-        if_supported(fs.internal().call(Method::LoginMethods, &()).await)?;
-    Ok(methods.is_some_and(|it| it.separates_groups))
+    match fs.login_methods().await {
+        // The cluster has no security.
+        Err(error) if error.code() == ErrorCode::NotSupported => Ok(false),
+        methods => Ok(methods?.separates_groups),
+    }
 }
 
 fn caller(ids: UserIds) -> Caller {
@@ -303,14 +297,6 @@ fn caller(ids: UserIds) -> Caller {
         gid: ids.gid,
         groups: ids.groups,
         ..Caller::default()
-    }
-}
-
-/// `None` if the cluster's software or feature level has no name table.
-fn if_supported<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
-    match result {
-        Err(error) if error.code() == ErrorCode::NotSupported => Ok(None),
-        other => other.map(Some),
     }
 }
 

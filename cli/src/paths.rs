@@ -5,7 +5,7 @@ use std::os::unix::ffi::OsStrExt;
 
 pub(crate) use cairn_client::join;
 use cairn_protocol::ErrorCode;
-pub(crate) use cairn_transfer::paths::{base_name, ends_in_dots, is_below, parent, without_links};
+pub(crate) use cairn_transfer::paths::{base_name, ends_in_dots, is_below, parent};
 
 use crate::output::escape;
 use crate::uri;

@@ -141,6 +141,13 @@ impl Error {
         }
     }
 
+    /// Why it failed, without the subject.
+    pub fn cause(&self) -> String {
+        let text = self.to_string();
+        let subject = format!("{}: ", self.subject());
+        text.strip_prefix(&subject).unwrap_or(&text).to_owned()
+    }
+
     /// The same error about what the caller knows, where the cluster was asked about the inode of that.
     pub fn about(self, subject: Subject) -> Self {
         match self {

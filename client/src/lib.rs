@@ -67,6 +67,7 @@ pub use cairn_protocol::messages::feed::ChangeKind;
 pub use cairn_protocol::messages::margin::{MarginCount, MarginStatus, StopAssessment};
 pub use cairn_protocol::messages::mirror::{Mirror, MirrorState};
 pub use cairn_protocol::messages::operation::{IfExists, RenameMode, XattrMode};
+pub use cairn_protocol::messages::properties::{Copier, InodeProperties, Property};
 pub use cairn_protocol::messages::query::{Listing, ListingEntry};
 pub use cairn_protocol::messages::quota::{
     Allowance, DirectoryUsage, LimitChange, Quota, Totals, Usage,
@@ -103,7 +104,7 @@ pub use fs::internal::{Internal, Upload};
 pub use fs::locks::LockRequest;
 #[doc(hidden)]
 pub use fs::login::LoginConnection;
-pub use fs::objects::{Object, Versioned};
+pub use fs::objects::{ListedObject, Object};
 pub use fs::query::Directory;
 #[doc(hidden)]
 pub use fs::small_files::{SMALL_FILE_BYTES_MAX, SMALL_FILES_MAX};
@@ -111,24 +112,23 @@ pub use fs::snapshot_changes::{ChangedEntry, ModifiedInode, SnapshotChanges};
 pub use fs::snapshot_diff::{Difference, DifferenceKind};
 pub use fs::snapshot_restore::{
     SnapshotRestoreAction, SnapshotRestoreEntry, SnapshotRestoreLog, SnapshotRestoreOptions,
-    SnapshotRestoreReport,
 };
 pub use fs::staged_object::StagedObject;
 pub use fs::status::ClusterReport;
 pub use fs::summary::ContentSummary;
 pub use fs::tokens::{TokenName, TokenWish};
-pub use fs::trash::{RestoreReport, TrashFilter, TrashRestoreOptions, TrashRestoreReport};
+pub use fs::trash::{TrashFilter, TrashRestoreOptions, TrashRestoreReport};
 pub use fs::watch::{Watch, WatchEvent, WatchOptions, WatchScope};
 #[cfg(feature = "internal")]
 pub use fs::whole_writes::StagedAppend;
 pub use health::{
-    Safety, Verdict, cannot_leave, cannot_write, counted, datanodes_in_service, has_quorum,
-    is_almost_full, is_awaited, is_full, is_gone, verdict, verdict_with_background,
+    Finding, FindingCode, Health, Severity, cannot_leave, cannot_write, counted,
+    datanodes_in_service, has_quorum, is_almost_full, is_awaited, is_full,
 };
 pub use io::{AsyncReader, AsyncWriter};
 pub use memory::MemoryUse;
 pub use open_file::{Custodian, InCustody, OpenFile};
-pub use path::{Place, join, normalise};
+pub use path::{Place, base_name, ends_in_dots, join, normalise, parent};
 #[cfg(feature = "internal")]
 pub use read::ahead::{ReadAhead, ReadAheadLimits};
 pub use read::checksum::FileChecksum;

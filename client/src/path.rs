@@ -203,6 +203,32 @@ pub fn join(directory: &[u8], name: &[u8]) -> Vec<u8> {
     path
 }
 
+/// Whether the last component is `.` or `..`, which mean something that has another name.
+pub fn ends_in_dots(path: &[u8]) -> bool {
+    let mut components = path.rsplit(|&byte| byte == b'/');
+    let last = components.find(|component| !component.is_empty());
+    matches!(last, Some(b"." | b".."))
+}
+
+/// The last component; empty for the root, and where it is `.` or `..`: a copy of `a/.` is one of what `a` holds.
+pub fn base_name(path: &[u8]) -> Vec<u8> {
+    if ends_in_dots(path) {
+        return Vec::new();
+    }
+    let normal = normalise(path).unwrap_or_else(|_| path.to_vec());
+    let name = normal.rsplit(|&byte| byte == b'/').next();
+    name.unwrap_or_default().to_vec()
+}
+
+/// The directory that a name is in; the root's is the root.
+pub fn parent(path: &[u8]) -> Vec<u8> {
+    let normal = normalise(path).unwrap_or_else(|_| path.to_vec());
+    match normal.iter().rposition(|&byte| byte == b'/') {
+        None | Some(0) => b"/".to_vec(),
+        Some(slash) => normal[..slash].to_vec(),
+    }
+}
+
 fn check_name(name: &[u8]) -> std::result::Result<(), Failure> {
     if name.is_empty() || name == b"." || name == b".." {
         return Err(Failure::new(

@@ -24,14 +24,16 @@ use serde::Serialize;
 use self::background::Background;
 pub use self::client::Client;
 pub use self::mirror::MirrorStatus;
-use crate::health::{Safety, is_awaited, verdict_with_background};
+use crate::health::{Finding, Health, is_awaited};
 
 /// The whole cluster at a glance.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Status {
-    /// Whether all data is safe, in a sentence or two.
+    /// One line that says what the data survives, with the text of every finding.
     verdict: String,
+    /// What is wrong, the most serious first.
+    findings: Vec<Finding>,
     /// Whether every chunk is known to have all its replicas, none is misplaced, and everything can be read and changed.
     safe: bool,
     /// The cluster's id.
@@ -68,7 +70,7 @@ pub struct Status {
     holds: Vec<Hold>,
     /// Datanode processes that the leader refused to register in the last minutes.
     refused: Vec<RefusedProcess>,
-    /// Null without a leader, or if its software is too old to report background work.
+    /// Null without a leader.
     #[cfg_attr(feature = "openapi", schema(required))]
     background: Option<Background>,
     /// The directories that are one side of a mirror.
@@ -302,11 +304,11 @@ impl From<&StatusReply> for Status {
 impl Status {
     /// The document of a status and the background work that was reported with it.
     pub fn new(status: &StatusReply, background: Option<&BackgroundStatus>) -> Self {
-        let verdict = verdict_with_background(status, background);
-        let is_spread = background.is_none_or(|it| it.chunks_misplaced == 0);
+        let health = Health::of(status, background);
         Self {
-            safe: verdict.all_replicas && is_spread && verdict.safety != Safety::Bad,
-            verdict: verdict.text,
+            safe: health.is_safe(),
+            verdict: health.summary(),
+            findings: health.findings,
             cluster: status
                 .cluster_id
                 .iter()

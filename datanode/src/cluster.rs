@@ -58,7 +58,7 @@ impl Known {
 pub(crate) struct Cluster {
     /// Held for moments; never while another lock is taken.
     state: Mutex<State>,
-    /// Fires once the feature level rules out software that cannot replay a journal.
+    /// Fires at the first heartbeat, when the `VERSION` files that a journal changes are complete.
     pub(crate) journals_allowed: CancellationToken,
 }
 

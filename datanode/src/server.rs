@@ -137,8 +137,6 @@ impl Datanode {
             scrubber: Arc::clone(&parts.scrubber),
             reports: Reports::default(),
             known_failed: BTreeSet::new(),
-            is_encryption_recorded: false,
-            level: 0,
             mark: watch::Sender::new(last_mark),
             registered: Arc::clone(&datanode.registered),
             readiness: Arc::clone(&datanode.readiness),
@@ -363,7 +361,7 @@ async fn sync_open_replicas(
     Ok(())
 }
 
-/// Gives a volume a journal from the time that the feature level allows it until `stop`.
+/// Gives a volume a journal from the first heartbeat until `stop`.
 async fn keep_journal(
     volume: &Arc<Volume>,
     uuid: Uuid,

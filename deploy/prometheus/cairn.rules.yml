@@ -1,46 +1,61 @@
 # Alert rules for Cairn. Every namenode says what it last saw of the whole cluster (dfs_namenode_cluster_*), so the worst of them counts.
 # Load with `rule_files` in prometheus.yml; scrape `http://NAMENODE:9870/metrics` and the gateways of the datanodes.
+# dfs_namenode_cluster_finding holds the findings of `dfs status`. The other rules add thresholds and trends.
 # `page`: somebody has to get up now. `warn`: it can wait until the morning. Each says what to do; `dfs status` names the nodes.
 groups:
   - name: cairn
     rules:
       - alert: CairnDataUnavailable
-        expr: max(dfs_namenode_cluster_chunks_unavailable) > 0
+        expr: max(dfs_namenode_cluster_finding{code="data-unavailable"}) > 0
         for: 1m
         labels: {severity: page}
         annotations:
           summary: "{{ $value }} chunks have no live replica, or too few fragments: files cannot be read"
           description: "Start the dead datanodes (dfs status names them). Data that is still unavailable then is damaged: dfs fsck names the files."
       - alert: CairnDataLost
-        expr: max(dfs_namenode_cluster_chunks_lossy) > 0
+        expr: max(dfs_namenode_cluster_finding{code="data-lost"}) > 0
         labels: {severity: page}
         annotations:
           summary: "{{ $value }} chunks have lost bytes"
           description: "dfs fsck names the files; restore them from another copy."
       - alert: CairnDataAtRisk
-        expr: max(dfs_namenode_cluster_chunks_at_risk) > 0
+        expr: max(dfs_namenode_cluster_finding{code="data-at-risk"}) > 0
         for: 5m
         labels: {severity: page}
         annotations:
           summary: "{{ $value }} chunks would not survive the loss of one more datanode, host or rack"
           description: "Stop no datanode, and start the dead ones. dfs status says what the data survives, and what the repair waits for."
       - alert: CairnDoesNotAnswer
-        expr: max(dfs_namenode_cluster_answers) == 0 or absent(dfs_namenode_cluster_answers)
+        expr: min(sum without (code) (dfs_namenode_cluster_finding{code=~"no-answer|no-quorum|no-leader"})) > 0 or absent(dfs_namenode_cluster_answers)
         for: 1m
         labels: {severity: page}
         annotations:
           summary: "The cluster does not answer: nothing can be read or changed"
           description: "No namenode can reach a leader, or none is scraped. Start the namenodes that are down: a majority has to run."
       - alert: CairnSomethingFails
-        # One that is cut off from the others says 2 of what it does not know.
-        expr: max(dfs_namenode_cluster_safety and dfs_namenode_cluster_answers == 1) == 2
+        expr: max by (code) (dfs_namenode_cluster_finding{code=~"data-unavailable|data-lost|metadata-out-of-date|in-recovery|no-datanode|metadata-full|cluster-full|too-few-datanodes|most-probes-fail|certificate-expired"}) > 0
         for: 2m
         labels: {severity: page}
         annotations:
-          summary: "Something cannot be read or written"
-          description: "The first line of dfs status, and of the console, says what, and what to do."
+          summary: "Something cannot be read or written: {{ $labels.code }}"
+          description: "dfs status and the console say what to do, and docs/guide/troubleshooting.md explains the code."
+      # These pass by themselves, or have an earlier alert with its own threshold.
+      - alert: CairnWarningLasts
+        expr: max by (code) (dfs_namenode_cluster_finding{code=~"new-leader|margin-unknown|repair-delayed|misplaced|datanode-late|datanode-stopped|datanode-in-maintenance|namenode-unsound|namenode-joining|client-stalled"}) > 0
+        for: 4h
+        labels: {severity: warn}
+        annotations:
+          summary: "dfs status has reported {{ $labels.code }} for 4 hours"
+          description: "dfs status and the console say what to do, and docs/guide/troubleshooting.md explains the code."
+      - alert: CairnNeedsOperator
+        expr: max by (code) (dfs_namenode_cluster_finding{code=~"unplaceable|probes-fail|volume-unencrypted|decommission-blocked|deleted-data-lost|snapshot-refused|time-ahead"}) > 0
+        for: 30m
+        labels: {severity: warn}
+        annotations:
+          summary: "dfs status reports {{ $labels.code }}"
+          description: "dfs status and the console say what to do, and docs/guide/troubleshooting.md explains the code."
       - alert: CairnUnderReplicated
-        expr: max(dfs_namenode_cluster_chunks_under_replicated) > 0
+        expr: max(dfs_namenode_cluster_finding{code="under-replicated"}) > 0
         for: 15m
         labels: {severity: warn}
         annotations:
@@ -76,7 +91,7 @@ groups:
           summary: "The {{ $labels.kind }} job has a backlog, and no background work makes progress"
           description: "Check dfs status for failed jobs and for full or dead datanodes, and read the leader's log."
       - alert: CairnReportsPending
-        expr: max(dfs_namenode_cluster_reports_pending) > 0
+        expr: max(dfs_namenode_cluster_finding{code="reports-pending"}) > 0
         for: 1h
         labels: {severity: warn}
         annotations:
@@ -90,27 +105,27 @@ groups:
           summary: "A replica has not been scrubbed for {{ $value | humanizeDuration }}"
           description: "Damage to data that is never read goes unnoticed. Raise scrub_rate_per_volume on the datanodes."
       - alert: CairnNamenodeSilent
-        expr: max(dfs_namenode_cluster_namenodes_silent) > 0 and max(dfs_namenode_cluster_answers) == 1
+        expr: max(dfs_namenode_cluster_finding{code="namenode-down"}) > 0 and max(dfs_namenode_cluster_answers) == 1
         for: 2m
         labels: {severity: warn}
         annotations:
           summary: "{{ $value }} namenodes do not answer: the next loss may stop the cluster"
           description: "Everything works. Start them; if a disk is lost, see \"Replace a namenode\" in docs/guide/operations.md."
       - alert: CairnNamenodeDiskLow
-        expr: max(dfs_namenode_cluster_namenodes_disk_low) > 0
+        expr: max(dfs_namenode_cluster_finding{code="namenode-disk-low"}) > 0
         labels: {severity: page}
         annotations:
           summary: "{{ $value }} namenodes have less than their reserve free: when they are a majority, only removing works"
           description: "Free space on their disks (dfs status names them), or remove files from the cluster."
       - alert: CairnDatanodeDead
-        expr: max(dfs_namenode_cluster_datanodes_dead) > 0
+        expr: max(dfs_namenode_cluster_finding{code=~"datanode-dead|datanode-unneeded"}) > 0
         for: 5m
         labels: {severity: warn}
         annotations:
           summary: "{{ $value }} datanodes are dead"
           description: "Their chunks are being re-replicated if there is space. Start them, or take them out: dfs datanode decommission, then forget."
       - alert: CairnDatanodeUnreachable
-        expr: max(dfs_namenode_cluster_datanodes_unreachable) > 0
+        expr: max(dfs_namenode_cluster_finding{code="datanode-unreachable"}) > 0
         for: 1m
         labels: {severity: warn}
         annotations:
@@ -129,20 +144,20 @@ groups:
           summary: "Client {{ $labels.client }} cannot commit its changes"
           description: "Other clients do not see them yet. dfs client ls shows the cause; check that its machine reaches the datanodes."
       - alert: CairnVolumeFailed
-        expr: max(dfs_namenode_cluster_volumes_failed) > 0
+        expr: max(dfs_namenode_cluster_finding{code="volume-failed"}) > 0
         labels: {severity: warn}
         annotations:
           summary: "{{ $value }} datanode disks have failed"
           description: "Their chunks are being re-replicated. Replace the disk, or take its directory out of `volumes`, and restart the datanode; dfs status says which."
       - alert: CairnVolumeHangs
-        expr: max(dfs_namenode_cluster_volumes_hanging) > 0
+        expr: max(dfs_namenode_cluster_finding{code="volume-hanging"}) > 0
         for: 5m
         labels: {severity: page}
         annotations:
           summary: "{{ $value }} datanode disks do not answer"
           description: "Their chunks are not re-replicated while they may still recover. Stop the datanode, or take the directory out of `volumes`; dfs status says which."
       - alert: CairnDatanodeFull
-        expr: max(dfs_namenode_cluster_datanodes_full) > 0
+        expr: max(dfs_namenode_cluster_finding{code="datanode-full"}) > 0
         for: 10m
         labels: {severity: page}
         annotations:
@@ -183,14 +198,14 @@ groups:
           summary: "Namenode {{ $labels.namenode }} reports a fault, lags or is unreachable"
           description: "dfs status shows the cause. Check its log, disk and network. If its state is damaged, see \"Replace a namenode\" in docs/guide/operations.md."
       - alert: CairnDatanodeRefused
-        expr: max(dfs_namenode_cluster_datanodes_refused and dfs_namenode_cluster_answers == 1) > 0
+        expr: max(dfs_namenode_cluster_finding{code="datanode-refused"}) > 0
         for: 1m
         labels: {severity: warn}
         annotations:
           summary: "{{ $value }} datanode processes were refused"
           description: "dfs status gives each address and reason. If two processes share one identity, stop the copy."
       - alert: CairnDatanodeAhead
-        expr: max(dfs_namenode_cluster_datanodes_ahead and dfs_namenode_cluster_answers == 1) > 0
+        expr: max(dfs_namenode_cluster_finding{code="metadata-out-of-date"}) > 0
         for: 1m
         labels: {severity: page}
         annotations:
@@ -209,16 +224,16 @@ groups:
         labels: {severity: warn}
         annotations:
           summary: "The metadata has never been backed up"
-          description: "Enable cairn-backup.timer, or run dfs namenode backup DIR. Backups need feature level 2 (dfs admin upgrade)."
+          description: "Enable cairn-backup.timer, or run dfs namenode backup DIR."
       - alert: CairnBackupDataUnavailable
-        expr: max(dfs_namenode_cluster_chunks_held_unavailable and dfs_namenode_cluster_answers == 1) > 0
+        expr: max(dfs_namenode_cluster_finding{code="backup-data-unavailable"}) > 0
         for: 15m
         labels: {severity: warn}
         annotations:
           summary: "{{ $value }} chunks that only a backup needs have no live replica"
           description: "A recovery from that backup would lose files. Bring back the missing datanodes or volumes, or take a new backup. dfs admin holds lists the backups."
       - alert: CairnCertificateExpiresSoon
-        expr: min(dfs_namenode_cluster_certificate_expiry_timestamp_seconds and dfs_namenode_cluster_answers == 1) - time() < 30 * 86400
+        expr: max(dfs_namenode_cluster_finding{code=~"certificate-expiring|certificate-expired"}) > 0
         labels: {severity: warn}
         annotations:
           summary: "A certificate expires within 30 days"
@@ -251,14 +266,14 @@ groups:
           summary: "Expiry rules are suspended or overdue"
           description: "Old files are not being deleted. dfs expire ls names the directories: see docs/guide/expiry.md."
       - alert: CairnPaused
-        expr: max(dfs_namenode_cluster_paused and dfs_namenode_cluster_answers == 1) > 0
+        expr: max(dfs_namenode_cluster_finding{code="paused"}) > 0
         for: 4h
         labels: {severity: warn}
         annotations:
           summary: "Deletion, repair and balancing have been paused for 4 hours"
           description: "Lost replicas are not replaced, and no space is freed. Run dfs admin resume."
       - alert: CairnRecovering
-        expr: max(dfs_namenode_cluster_recovering and dfs_namenode_cluster_answers == 1) > 0
+        expr: max(dfs_namenode_cluster_finding{code="in-recovery"}) > 0
         for: 1h
         labels: {severity: warn}
         annotations:

@@ -11,8 +11,6 @@ pub(crate) const FORMAT: u32 = 3;
 /// What a mount writes that is not [reserved](LocalUser::is_sole) for its local user, so that release
 /// 0.5 can take it over.
 pub(crate) const FORMAT_WITHOUT_SOLE_USER: u32 = 2;
-/// What a mount without a [`LocalUser`] writes, so that release 0.3 can take it over.
-pub(crate) const FORMAT_WITHOUT_LOCAL_USER: u32 = 1;
 
 /// What lasts for the life of a mount.
 #[derive(Clone, PartialEq, prost::Message)]

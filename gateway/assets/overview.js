@@ -10,17 +10,17 @@ import { storedFacts } from "./space.js";
 const DATANODES_SHOWN = 50;
 
 export function safetyLine(section, overview) {
-  const { level, text, since_ms, since_seen, repair } = overview.safety;
-  const [headline, ...details] = text.split(/(?<=\.) (?=[A-Z0-9`])/);
-  const lines = [el("p", { class: "line" }, headline)];
+  const { level, margin, findings, since_ms, since_seen, repair } = overview.safety;
+  const headline = level === "bad" || !margin ? findings[0].text : margin;
+  const details = findings.map((finding) => [finding.text === headline ? "" : `${finding.text} `, `${finding.advice} `, el("code", {}, finding.code)]);
+  if (margin && margin !== headline) details.push([margin]);
   if (level !== "safe") {
-    const since = since_seen ? `Since ${time(since_ms)}.` : `Since before ${time(since_ms)}, when this gateway started monitoring.`;
-    let next = repair.text;
-    if (repair.seconds_left !== null) next += ` About ${duration(Math.max(1, repair.seconds_left))} to go.`;
-    else if (repair.state === "running") next += " There is no time estimate yet.";
-    details.push(`${since} ${next}`);
+    let since = since_seen ? `Since ${time(since_ms)}.` : `Since before ${time(since_ms)}, when this gateway started monitoring.`;
+    if (repair.seconds_left !== null) since += ` The repair needs about ${duration(Math.max(1, repair.seconds_left))} more.`;
+    details.push([since]);
   }
-  if (details.length) lines.push(el("ul", {}, ...details.map((detail) => el("li", {}, detail))));
+  const lines = [el("p", { class: "line" }, headline)];
+  if (details.length) lines.push(el("ul", {}, ...details.map((detail) => el("li", {}, ...detail))));
   const print = lines.map((line) => line.textContent).join("\n");
   // Said once, not every two seconds.
   if (section.dataset.print === print && section.dataset.level === level) return;

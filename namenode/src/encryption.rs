@@ -17,9 +17,9 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Blocks.
 pub(crate) fn detect(disk: &dyn Disk, directory: &Path, is_declared: bool) -> EncryptionReport {
     let found = kind(encryption_of_tree(disk, directory), is_declared);
-    let mut report = EncryptionReport::default();
-    report.directories = vec![DirectoryEncryption::new(directory, Some(found))];
-    report
+    EncryptionReport {
+        directories: vec![DirectoryEncryption::new(directory, Some(found))],
+    }
 }
 
 /// Fails unless a copy of the metadata may be written to `directory`, which need not exist. Blocks.

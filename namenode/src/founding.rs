@@ -109,7 +109,7 @@ impl Founder {
             let greeting = GreetRequest {
                 namenode: self.group.id(),
                 address: self.address.clone(),
-                is_stopping: false,
+                ..GreetRequest::default()
             };
             let answer = self
                 .peers
@@ -133,6 +133,10 @@ impl Founder {
                     own = self.address
                 );
                 return Err(RpcError::new(ErrorCode::InvalidArgument, message));
+            }
+            if answer.level < level::FLOOR {
+                let message = format!("the namenode at {address} runs older software: upgrade it");
+                return Err(RpcError::new(ErrorCode::NotSupported, message));
             }
             if answer.address != *address {
                 let message = format!(
@@ -225,7 +229,7 @@ impl Membership {
                 id = &mut learnt => break id?,
                 changed = leadership.changed() => changed.context("leadership watch ended")?,
             }
-            while leadership.borrow_and_update().ready && !self.name_cluster().await {
+            while leadership.borrow_and_update().is_established && !self.name_cluster().await {
                 sleep(NAMING_PAUSE).await;
             }
         };
@@ -240,9 +244,9 @@ impl Membership {
     /// Proposes the first command of the cluster's life; true if the cluster has an id then. Whoever leads next does it if this
     /// one cannot.
     async fn name_cluster(&mut self) -> bool {
-        let is_supported =
-            self.level > level::FIRST && self.group.members_below(self.level).await.is_empty();
-        // A ready leader has applied all earlier entries. The level of a cluster that exists is the operator's to raise.
+        let is_supported = self.group.members_below(self.level).await.is_empty();
+        // This leader has applied all earlier entries. Above the floor, the level of a cluster that
+        // exists is the operator's to raise.
         let cluster = self.group.state().store().snapshot().cluster_record();
         match cluster {
             Ok(cluster) if cluster.cluster_id.is_empty() => {}
@@ -253,15 +257,9 @@ impl Membership {
         let mut key_secret = vec![0; 32];
         self.rng.fill_bytes(&mut key_secret);
         let settings = &self.settings;
-        let mut replicated = settings.to_cluster();
-        if !is_supported || self.level < level::TRASH {
-            // Older members would drop these fields.
-            replicated.trash_retention_ms = 0;
-            replicated.protected_hardlinks = false;
-        }
         let command = CommandKind::FoundCluster(FoundCluster {
             cluster_id,
-            settings: replicated,
+            settings: settings.to_cluster(),
             key_secret,
             root_uid: settings.root_uid,
             root_gid: settings.root_gid,
@@ -269,11 +267,12 @@ impl Membership {
         });
         let raise = async {
             let command = CommandKind::RaiseLevel(RaiseLevel { level: self.level });
-            if is_supported && let Err(error) = self.group.propose(command).await {
-                warn!(%error, "the new cluster stays at feature level 1");
+            if is_supported && let Err(error) = self.group.propose_unready(command).await {
+                warn!(%error, "the new cluster lacks the newest feature level; run `dfs admin upgrade`");
             }
         };
-        let (proposed, ()) = futures::future::join(self.group.propose(command), raise).await;
+        let (proposed, ()) =
+            futures::future::join(self.group.propose_unready(command), raise).await;
         if let Err(error) = &proposed {
             warn!(%error, "cannot assign the cluster id");
         }

@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use cairn_protocol::messages::reachability::GreetRequestExtension;
 use futures::future::join_all;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -99,15 +98,14 @@ async fn successor(
     others.retain(|it| it.voter && it.id != group.id());
     let counts = others
         .iter()
-        .map(|it| (monitor.site(it.id).datanodes_heard, it.id));
+        .filter_map(|it| Some((monitor.report(it.id)?.datanodes_heard, it.id)));
     if let Some((_, id)) = counts.max().filter(|it| it.0 > heard) {
         return Some(id);
     }
-    let mut request = GreetRequestExtension::default();
-    request.datanode = controllers.unanswered_address()?;
+    let datanode = controllers.unanswered_address()?;
     for other in others {
-        let reply = group.greet_with(&other.address, "", request.clone()).await;
-        if reply.is_ok_and(|it| it.extension.reaches_datanode) {
+        let reply = group.greet_about(&other.address, "", &datanode).await;
+        if reply.is_ok_and(|it| it.reaches_datanode) {
             return Some(other.id);
         }
     }

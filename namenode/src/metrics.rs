@@ -4,7 +4,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use cairn_daemon::telemetry::prometheus_client::metrics::histogram::Histogram;
 use cairn_daemon::telemetry::{Label, Metrics};
-use cairn_protocol::method::AnyMethod;
 use cairn_protocol::{ErrorCode, Method};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -35,14 +34,11 @@ impl ServiceMetrics {
 
     /// Counts one answer.
     pub fn answered(&self, method: u16, took: std::time::Duration, failure: Option<ErrorCode>) {
-        let method = AnyMethod::from_number(method);
-        if matches!(
-            method,
-            Some(AnyMethod::Base(Method::Query | Method::Mutate))
-        ) {
+        let method = Method::from_number(method);
+        if matches!(method, Some(Method::Query | Method::Mutate)) {
             self.client_requests.fetch_add(1, Ordering::Relaxed);
         }
-        let name = method.map_or("unknown", AnyMethod::name);
+        let name = method.map_or("unknown", Method::name);
         let label = [("method", name.to_owned())];
         self.requests.get_or_create(&label).inc();
         self.durations

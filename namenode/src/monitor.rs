@@ -6,10 +6,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use anyhow::ensure;
-use cairn_protocol::extension::Extended;
 use cairn_protocol::messages::admin::GreetReply;
 use cairn_protocol::messages::encryption::EncryptionReport;
-use cairn_protocol::messages::reachability::GreetReplyExtension;
 use futures::future::join_all;
 use tokio_util::sync::CancellationToken;
 
@@ -24,11 +22,11 @@ const INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Monitor {
     reports: Arc<Mutex<Reports>>,
-    own_site: GreetReplyExtension,
+    own_site: GreetReply,
     callers: Callers,
 }
 
-type Reports = BTreeMap<NodeId, Extended<GreetReply, GreetReplyExtension>>;
+type Reports = BTreeMap<NodeId, GreetReply>;
 
 impl Monitor {
     pub fn new(host: &str, rack: &str) -> Self {
@@ -46,24 +44,16 @@ impl Monitor {
         &self.callers
     }
 
-    /// Where this namenode is, and how many datanodes it hears.
-    pub fn own_site(&self) -> GreetReplyExtension {
+    /// The part of a reply that says where this namenode is, and how many datanodes it hears.
+    pub fn own_site(&self) -> GreetReply {
         let mut site = self.own_site.clone();
         site.datanodes_heard = self.callers.count();
         site
     }
 
-    /// What another member said last about that.
-    pub fn site(&self, member: NodeId) -> GreetReplyExtension {
-        self.lock()
-            .get(&member)
-            .map(|it| it.extension.clone())
-            .unwrap_or_default()
-    }
-
     /// What a member said last. Its counters are absent if it did not respond to the last request.
     pub fn report(&self, member: NodeId) -> Option<GreetReply> {
-        self.lock().get(&member).map(|it| it.base.clone())
+        self.lock().get(&member).cloned()
     }
 
     /// Runs until `stop`. `address` is where others reach this namenode.
@@ -89,18 +79,16 @@ impl Monitor {
         let mut members = group.members();
         // If the group lists this namenode at another address, it has either moved or been cloned.
         members.retain(|member| member.id != group.id() || member.address != address);
-        let greetings = members
-            .iter()
-            .map(|it| group.greet_with(&it.address, address, Default::default()));
+        let greetings = members.iter().map(|it| group.greet(&it.address, address));
         let replies = join_all(greetings).await;
         let mut failed = BTreeSet::new();
         let mut reports = self.lock();
         reports.retain(|id, _| members.iter().any(|member| member.id == *id));
         for (member, reply) in members.iter().zip(replies) {
             match reply {
-                Ok(reply) if reply.base.namenode == member.id => {
+                Ok(reply) if reply.namenode == member.id => {
                     ensure!(
-                        member.id != group.id() || reply.base.address == address,
+                        member.id != group.id() || reply.address == address,
                         "namenode {} is already running at {}, and this directory is a copy of its directory: give this one an empty directory",
                         member.id,
                         member.address
@@ -110,8 +98,8 @@ impl Monitor {
                 _ => {
                     failed.insert(member.id);
                     if let Some(report) = reports.get_mut(&member.id) {
-                        (report.base.requests, report.base.applied_index) = (None, None);
-                        report.extension.datanodes_heard = 0;
+                        (report.requests, report.applied_index) = (None, None);
+                        report.datanodes_heard = 0;
                     }
                 }
             }

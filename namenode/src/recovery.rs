@@ -211,7 +211,7 @@ fn copy_files(disk: &dyn Disk, source: &Path, target: &Path) -> anyhow::Result<(
 
 /// Ends everything that the old cluster had in progress, and gives the state its new identity.
 fn succeed(txn: &mut Txn, (index, now_ns): (u64, u64), begin: BeginRecovery) -> anyhow::Result<()> {
-    let level = level::BACKUP;
+    let level = level::FLOOR;
     let mut commands = vec![CommandKind::RaiseLevel(RaiseLevel { level })];
     store::SESSIONS.scan(txn, SessionId(0), &mut |id, _| {
         commands.push(CommandKind::ExpireSession(ExpireSession { session: id.0 }));

@@ -1,6 +1,6 @@
 //! Feature levels: the version of the rules and formats that all nodes of a cluster follow (ADR 11).
 
-/// The level at which every cluster is founded, and that of software which reports none.
+/// The level at which every log begins, and that of software which reports none.
 pub const FIRST: u32 = 1;
 
 /// Adds backup holds, recovery and pausing.
@@ -53,6 +53,10 @@ pub const V0_6: u32 = 17;
 
 /// The highest level that this software supports.
 pub const SUPPORTED: u32 = V0_6;
+
+/// The level of the previous release. A leader raises an older cluster to it before it serves, so
+/// only apply, which replays old logs, may test for a level up to this one.
+pub const FLOOR: u32 = V0_5;
 
 /// The highest level whose rules are final. Tests require its recordings.
 pub const RECORDED: u32 = V0_5;

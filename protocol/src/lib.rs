@@ -8,7 +8,6 @@ pub mod checksum;
 pub mod config;
 pub mod digest;
 pub mod error;
-pub mod extension;
 pub mod fair;
 pub mod file_time;
 pub mod frame;

@@ -187,37 +187,6 @@ methods! {
     RotateTokenKey = 306;
     /// Revokes the login whose token is the request, even an expired one. Needs no other token.
     Logout = 307;
-
-    // Namenode to namenode.
-    /// Identity and health of a namenode.
-    Greet = 90;
-    /// openraft append entries (postcard body).
-    RaftAppend = 91;
-    /// openraft vote.
-    RaftVote = 92;
-    /// One piece of a snapshot.
-    RaftSnapshot = 93;
-    /// openraft transfer leader.
-    RaftTransfer = 94;
-    /// A follower asks the leader for a read index.
-    ReadIndex = 95;
-    /// One step of a snapshot transfer that resumes by file.
-    RaftSnapshotStep = 200;
-    /// `RaftEnvelope` → `TermReply`: the leader confirms, for a read, that no later term has begun.
-    RaftTerm = 280;
-}
-
-impl From<Method> for u16 {
-    fn from(method: Method) -> u16 {
-        method as u16
-    }
-}
-
-methods! {
-    /// The methods that were added after [`Method`] was frozen (ADR 39).
-    #[non_exhaustive]
-    enum MethodExtension;
-
     /// `OkToStopRequest` → `StopAssessment`.
     OkToStop = 400;
     /// `FindLostFilesRequest` → `FindLostFilesReply`.
@@ -248,50 +217,26 @@ methods! {
     EncryptionStatus = 480;
     /// `RequireEncryptionRequest` → nothing.
     RequireEncryption = 481;
+
+    // Namenode to namenode. Number 93 is reserved.
+    /// Identity and health of a namenode.
+    Greet = 90;
+    /// openraft append entries (postcard body).
+    RaftAppend = 91;
+    /// openraft vote.
+    RaftVote = 92;
+    /// openraft transfer leader.
+    RaftTransfer = 94;
+    /// A follower asks the leader for a read index.
+    ReadIndex = 95;
+    /// One step of a snapshot transfer that resumes by file.
+    RaftSnapshotStep = 200;
+    /// `RaftEnvelope` → `TermReply`: the leader confirms, for a read, that no later term has begun.
+    RaftTerm = 280;
 }
 
-/// A method of either enum.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum AnyMethod {
-    /// One that version 0.3.0 has.
-    Base(Method),
-    /// A later one.
-    Extension(MethodExtension),
-}
-
-impl AnyMethod {
-    /// The method with this number, if there is one.
-    pub fn from_number(number: u16) -> Option<Self> {
-        let base = Method::from_number(number).map(Self::Base);
-        base.or_else(|| MethodExtension::from_number(number).map(Self::Extension))
-    }
-
-    /// Its number on the wire.
-    pub fn number(self) -> u16 {
-        match self {
-            Self::Base(method) => method as u16,
-            Self::Extension(method) => method as u16,
-        }
-    }
-
-    /// Its name, for logs and metrics.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Base(method) => method.name(),
-            Self::Extension(method) => method.name(),
-        }
-    }
-}
-
-impl From<Method> for AnyMethod {
-    fn from(method: Method) -> Self {
-        Self::Base(method)
-    }
-}
-
-impl From<MethodExtension> for AnyMethod {
-    fn from(method: MethodExtension) -> Self {
-        Self::Extension(method)
+impl From<Method> for u16 {
+    fn from(method: Method) -> u16 {
+        method as u16
     }
 }

@@ -9,7 +9,6 @@ pub const EXAMINED_FILES_MAX: usize = 256;
 
 /// The stored bytes before replication. Each byte is in exactly one part.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct SpaceBreakdown {
     /// Used by live files.
     pub file_bytes: u64,

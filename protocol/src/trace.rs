@@ -21,7 +21,7 @@ use std::sync::OnceLock;
 use futures::future::Either;
 use tokio::task::futures::TaskLocalFuture;
 
-use crate::method::AnyMethod;
+use crate::Method;
 use crate::rpc::{Peer, RpcError};
 
 /// Bytes of a context in a header.
@@ -128,7 +128,7 @@ impl RpcSpan {
         let Some(recorder) = RECORDER.get() else {
             return Self(None);
         };
-        let name = AnyMethod::from_number(method).map_or("unknown", AnyMethod::name);
+        let name = Method::from_number(method).map_or("unknown", Method::name);
         let mut span = recorder.begin(name.to_owned(), TraceContext::in_header(header));
         span.note("rpc.system", Value::Name("cairn"));
         span.note("rpc.method", Value::Name(name));

@@ -17,7 +17,7 @@ use crate::local::{LocalDirectory, describe_at};
 use crate::location::Location;
 use crate::mounted::cluster_at;
 use crate::owners::{Owners, SourceIds};
-use crate::paths::{found, local, parent, without_links};
+use crate::paths::{found, local, parent};
 use crate::text::about;
 use crate::tree::{Directory, FILLING, ForeignSource, Target, existing};
 
@@ -82,7 +82,7 @@ impl Endpoint {
             System::Foreign(source) => source.find(&path).await?.map(|it| it.attributes),
         };
         if let Some(fs) = system.cluster().filter(|_| top.is_some()) {
-            path = without_links(fs, &path).await?;
+            path = fs.real_path(&path).await?;
         }
         Ok(Self {
             location,

@@ -255,9 +255,8 @@ impl Excludes {
             );
         }
         for (number, line) in (1..).zip(text.split(|&it| it == b'\n')) {
-            for line in line
-                .strip_prefix(BYTE_ORDER_MARK)
-                .unwrap_or(line)
+            for line in cairn_protocol::config::text::strip_bom(line)
+                .map_err(|error| format!("line {number}: {error}"))?
                 .split(|&it| it == b'\r')
             {
                 if !matches!(line, [] | [b'#' | b';', ..]) {

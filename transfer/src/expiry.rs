@@ -6,11 +6,11 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use cairn_client::{ErrorCode, FileSystem, Subject};
 use cairn_daemon::config::duration;
+use cairn_protocol::Method;
 use cairn_protocol::messages::expiry::{
     ExpiredName, ExpiryAction, ExpiryChange, ExpiryPolicy, ExpiryRule, ExpiryStatus,
     FindExpiredReply, FindExpiredRequest,
 };
-use cairn_protocol::method::MethodExtension;
 use tokio::time::timeout;
 
 use crate::text::{duration_short, escape};
@@ -140,10 +140,7 @@ pub async fn resume(fs: &FileSystem, path: &[u8], status: ExpiryStatus) -> Resul
 }
 
 async fn list(fs: &FileSystem) -> cairn_client::Result<Vec<ExpiryStatus>> {
-    match fs.internal().list_expiry(0..=u64::MAX).await {
-        Err(error) if error.code() == ErrorCode::NotSupported => Ok(Vec::new()),
-        listed => listed,
-    }
+    fs.internal().list_expiry(0..=u64::MAX).await
 }
 
 /// Fills in the `direct_path` of the directories that were moved, where the caller may learn it.
@@ -261,7 +258,7 @@ pub async fn run(
     (request.caller, request.directory, request.time_ms) = (fs.asker(), policy.directory, now_ms);
     let (fs, mut is_complete) = (fs.internal(), !is_dry);
     loop {
-        let page: FindExpiredReply = fs.call(MethodExtension::FindExpired, &request).await?;
+        let page: FindExpiredReply = fs.call(Method::FindExpired, &request).await?;
         ensure!(
             !request.cursor.is_empty() || page.time_ms.abs_diff(now_ms) < HOUR_MS,
             "the clocks of this machine and the cluster differ by more than an hour"

@@ -7,6 +7,8 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use cairn_client::Property;
+
 use crate::observer::Observer;
 use crate::text::escape;
 
@@ -25,7 +27,7 @@ pub(crate) enum Attribute<'a> {
     Acl,
     DefaultAcl,
     Mode,
-    ObjectMetadata,
+    Property(Property),
     Time,
     Xattr(&'a [u8]),
 }
@@ -49,7 +51,7 @@ impl Loss {
             Attribute::Ownership => ("ownership", String::new()),
             Attribute::Acl => ("ACL", String::new()),
             Attribute::DefaultAcl => ("default ACL", String::new()),
-            Attribute::ObjectMetadata => ("S3 metadata", String::new()),
+            Attribute::Property(property) => (property.name(), String::new()),
             Attribute::Mode => ("mode", String::new()),
             Attribute::Time => ("modification time", String::new()),
             Attribute::Xattr(name) => ("extended attribute", format!(" {}", escape(name))),

@@ -10,10 +10,7 @@ use cairn_client::{FileSystem, InodeId};
 use cairn_daemon::blocking;
 use cairn_daemon::disk::{CLUSTER_ID_XATTR, MountEntry, mount_table, resolve_existing};
 
-use crate::paths::{is_below, resolve_prefix};
-
-/// How often a mount of version 0.3.0 is compared with a cluster, whose root may be changing.
-const COMPARISONS: u32 = 3;
+use crate::paths::is_below;
 
 /// A mount that shows a local tree, or a part of it.
 pub(crate) struct View {
@@ -72,18 +69,14 @@ impl View {
         blocking(move || fs::metadata(point)).await.ok()
     }
 
-    /// The id of the cluster that it shows. A mount of version 0.3.0 does not report it, and is
-    /// recognised only if it shows `known`.
+    /// The id of the cluster that it shows. If that is `known`, this also updates the path.
     pub(crate) async fn identify(&mut self, known: Option<&FileSystem>) -> Option<[u8; 16]> {
         let point = self.is_cluster().then(|| self.mount.point.clone())?;
         let reported = blocking(move || {
             let mut id = [0; 16];
             rustix::fs::getxattr(&point, CLUSTER_ID_XATTR, &mut id).map(|_| id)
         });
-        let id = match reported.await {
-            Ok(id) => id,
-            Err(_) => self.recognise(known?).await?,
-        };
+        let id = reported.await.ok()?;
         // The kernel does not learn that another client has moved the directory of a bind mount.
         if let Some(fs) =
             known.filter(|it| it.cluster_id() == id && self.mount.root != Path::new("/"))
@@ -93,20 +86,6 @@ impl View {
             self.mount.root = OsStr::from_bytes(&path).into();
         }
         Some(id)
-    }
-
-    /// No two clusters change a directory in the same nanosecond.
-    async fn recognise(&self, fs: &FileSystem) -> Option<[u8; 16]> {
-        for _ in 0..COMPARISONS {
-            let stored = fs.stat(self.mount.root.as_os_str().as_bytes()).await.ok()?;
-            let shown = self.stat_mount_point().await?;
-            if i128::from(shown.ctime()) * 1_000_000_000 + i128::from(shown.ctime_nsec())
-                == stored.ctime_ns.into()
-            {
-                return Some(fs.cluster_id());
-            }
-        }
-        None
     }
 }
 
@@ -157,7 +136,8 @@ pub async fn overlaps(cluster: &FileSystem, local: &Path) -> Vec<Overlap> {
 /// Whether a local directory has a path of the cluster in it, through a mount.
 pub async fn holds(fs: &FileSystem, local: &Path, remote: &[u8]) -> bool {
     for Overlap::Within(top) | Overlap::Above(top) in overlaps(fs, local).await {
-        if resolve_prefix(fs, remote)
+        if fs
+            .real_prefix(remote)
             .await
             .is_ok_and(|it| is_below(&it, &top))
         {
@@ -170,7 +150,8 @@ pub async fn holds(fs: &FileSystem, local: &Path, remote: &[u8]) -> bool {
 /// Whether a local path lies in a directory of the cluster, through a mount.
 pub async fn lies_in(fs: &FileSystem, local: &Path, remote: &[u8]) -> bool {
     match overlaps(fs, local).await.first() {
-        Some(Overlap::Within(path)) => resolve_prefix(fs, remote)
+        Some(Overlap::Within(path)) => fs
+            .real_prefix(remote)
             .await
             .is_ok_and(|it| is_below(path, &it)),
         _ => false,

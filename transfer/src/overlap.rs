@@ -14,7 +14,7 @@ use cairn_protocol::snapshot::is_read_only;
 use crate::endpoint::{Endpoint, System};
 use crate::engine::Options;
 use crate::mounted::{View, views};
-use crate::paths::{local, resolve_prefix};
+use crate::paths::local;
 use crate::tree::ForeignSource;
 
 /// A directory with all below it.
@@ -82,7 +82,7 @@ async fn regions(
     match &tree.system {
         System::Cluster(fs, _) if !is_snapshot => regions.push(Region {
             system: fs.cluster_id().to_vec(),
-            path: local(&resolve_prefix(fs, &tree.path).await?),
+            path: local(&fs.real_prefix(&tree.path).await?),
             view: None,
         }),
         System::Cluster(..) | System::Foreign(_) => {}

@@ -12,7 +12,8 @@ use anyhow::{Result, bail};
 use async_trait::async_trait;
 use bytes::Bytes;
 use cairn_client::{
-    AttributeChange, Attributes, Error, ErrorCode, FileChecksum, InodeKind, file_time,
+    AttributeChange, Attributes, Error, ErrorCode, FileChecksum, InodeKind, InodeProperties,
+    Property, file_time,
 };
 use cairn_protocol::checksum::{append_zeros, combine, crc32c};
 use futures::TryStreamExt;
@@ -171,9 +172,9 @@ pub trait Directory: Send + Sync {
             .await
     }
 
-    /// What S3 shows of a file beyond its attributes, if the caller can read that.
-    async fn object_state(&self, _file: &Entry) -> Result<Option<Vec<u8>>> {
-        Ok(None)
+    /// The properties of a file or directory in a cluster. Elsewhere they are not complete.
+    async fn properties(&self, _entry: &Entry) -> Result<InodeProperties> {
+        Ok(InodeProperties::default())
     }
 
     /// Whether the file system knows that some of the contents cannot be read.
@@ -319,6 +320,16 @@ pub(crate) trait Target: Directory {
     async fn link(&self, origin: &LinkOrigin, name: &[u8], replaces: bool) -> Result<()>;
 
     async fn set_attributes(&self, entry: &Entry, change: AttributeChange) -> Result<Entry>;
+
+    /// Returns those that the cluster has refused.
+    async fn set_properties(
+        &self,
+        _entry: &Entry,
+        _values: &InodeProperties,
+        _mask: &[Property],
+    ) -> Result<Vec<(Property, cairn_client::Error)>> {
+        bail!("only a cluster has such properties")
+    }
 
     /// Sets or removes one. Returns the cause if the file system cannot store it.
     async fn set_xattr(

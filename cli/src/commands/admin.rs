@@ -44,7 +44,7 @@ enum OnlineCommand {
     /// Raise the cluster's feature level to that of this program. This cannot be undone.
     ///
     /// Every namenode and every live datanode must already run the new software. Afterwards, older
-    /// namenodes and datanodes cannot join; older clients keep working.
+    /// namenodes and datanodes cannot join; clients of the previous release keep working.
     Upgrade,
     Settings(settings::Settings),
     /// Stop deletion, repair, compaction and balancing. Reads and writes continue.

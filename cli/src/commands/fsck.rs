@@ -8,7 +8,7 @@ use std::io::Write;
 use std::time::Duration;
 
 use cairn_client::walk::{Step, Walk};
-use cairn_client::{Attributes, Error, ErrorCode, FileSystem, InodeId, counted, is_awaited};
+use cairn_client::{Attributes, Error, FileSystem, InodeId, counted, is_awaited};
 use cairn_protocol::messages::admin::FsckProblem;
 use clap::Args;
 use serde_json::{Map, Value, json};
@@ -16,8 +16,6 @@ use tokio::time::sleep;
 
 use super::status::{losses, stripe_counts};
 use crate::output::{JsonArray, escape, is_directory, json_name, size_with_unit};
-use crate::paths::is_below;
-use crate::paths::without_links;
 use crate::session::{Ending, Session, complain};
 
 /// Check that all stored data is consistent and fully replicated.
@@ -77,12 +75,12 @@ struct Totals {
 struct Part {
     /// Without symbolic links, as problems have it.
     path: Vec<u8>,
-    /// False for the root and with an older leader: then a check of everything is filtered.
+    /// False for the root: then everything is checked.
     is_checked_alone: bool,
     directories: u64,
     files: u64,
     bytes: u64,
-    /// Files that have further names: a problem bears only one of them.
+    /// The files that have further names.
     linked: BTreeSet<u64>,
 }
 
@@ -115,12 +113,9 @@ async fn wait_for_datanodes(fs: &FileSystem) -> Result<(), Error> {
     Ok(())
 }
 
-/// Whether a datanode that is heard has yet to report. A leader of version 0.2.0 cannot say.
+/// Whether a datanode that is heard has yet to report.
 async fn has_pending_reports(fs: &FileSystem) -> Result<bool, Error> {
-    let pending = match fs.background_status().await {
-        Err(error) if error.code() == ErrorCode::NotSupported => 0,
-        result => result?.reports_pending,
-    };
+    let pending = fs.background_status().await?.reports_pending;
     if pending == 0 {
         return Ok(false);
     }
@@ -139,17 +134,11 @@ impl Fsck {
         if let Some(typed) = &self.path {
             let path = session.path(typed)?;
             // This also refuses other users than the superuser before a long walk.
-            let is_supported = match session.fs.fsck_files(&[]).await {
-                Err(error) if error.code() == ErrorCode::NotSupported => {
-                    session.fs.fsck_page(Vec::new(), 1).await?;
-                    false
-                }
-                result => result.map(|_| true)?,
-            };
+            session.fs.fsck_files(&[]).await?;
             let attributes = session.fs.stat(&path).await?;
             let part = Part {
-                path: without_links(&session.fs, &path).await?,
-                is_checked_alone: is_supported && attributes.inode != InodeId::ROOT.0,
+                path: session.fs.real_path(&path).await?,
+                is_checked_alone: attributes.inode != InodeId::ROOT.0,
                 ..Part::default()
             };
             start = Some((part, attributes));
@@ -189,7 +178,7 @@ impl Fsck {
             // The object was begun above.
             writeln!(session.out, ", {}", rest.trim_start_matches('{'))?;
         } else {
-            // The leader counts stripes only for the whole cluster, and an older one not at all.
+            // The leader counts stripes only for the whole cluster.
             if !part.as_ref().is_some_and(|part| part.is_checked_alone)
                 && let Ok(status) = session.fs.background_status().await
                 && status.storage.stripes > 0
@@ -256,11 +245,6 @@ impl Report {
             self.totals.chunks += page.chunks;
             self.totals.extents += page.extents;
             for problem in &page.problems {
-                if let Some(part) = part
-                    && !part.has(&session.fs, problem).await
-                {
-                    continue;
-                }
                 self.add(session, problem).await?;
             }
             session.out.flush()?;
@@ -342,22 +326,6 @@ impl Part {
                 format!("{path}: {files} in {directories}, {bytes}")
             }
         }
-    }
-
-    /// Whether a problem may be one of this part.
-    async fn has(&self, fs: &FileSystem, problem: &FsckProblem) -> bool {
-        if problem.path.is_empty() {
-            // Of metadata, or of a file whose name was not found: nobody knows where.
-            return problem.severe;
-        }
-        if is_below(&problem.path, &self.path) {
-            return true;
-        }
-        let is_linked = async || {
-            let found = fs.stat_link(&problem.path).await;
-            found.is_ok_and(|found| self.linked.contains(&found.inode))
-        };
-        !self.linked.is_empty() && is_linked().await
     }
 }
 

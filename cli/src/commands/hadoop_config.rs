@@ -90,7 +90,7 @@ impl HadoopConfig {
         ]);
         let mut core = vec![("fs.defaultFS".to_owned(), format!("hdfs://{NAMESERVICE}"))];
         match session.fs.login_methods().await {
-            // The cluster has no security, or is of an older version.
+            // The cluster has no security.
             Err(error) if error.code() == ErrorCode::NotSupported => {}
             methods => {
                 for (name, value) in security_properties(&methods?) {

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use cairn_daemon::config::duration;
+use cairn_protocol::Method;
 use cairn_protocol::messages::load::{RateLimit, RateLimits, RateLimitsRequest};
-use cairn_protocol::method::MethodExtension;
 use clap::Subcommand;
 use serde::Serialize;
 
@@ -82,7 +82,7 @@ pub(super) async fn fetch(
 ) -> cairn_client::Result<Vec<NamedLimit>> {
     let (fs, mut request) = (&session.fs, RateLimitsRequest::default());
     (request.caller, request.change) = (fs.asker(), change);
-    let call = fs.internal().call(MethodExtension::RateLimits, &request);
+    let call = fs.internal().call(Method::RateLimits, &request);
     let RateLimits { limits, .. } = call.await?;
     let uids = Vec::from_iter(limits.iter().map(|it| it.uid));
     let users = session.accounts.describe(fs, &uids, &[]).await?;

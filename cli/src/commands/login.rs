@@ -8,8 +8,7 @@ use cairn_client::discovery::Cluster;
 use cairn_client::{ClusterConfig, LoginConnection};
 use cairn_identity::prove_login;
 use cairn_protocol::Method;
-use cairn_protocol::extension::Extended;
-use cairn_protocol::messages::login::{LoginMethods, LoginMethodsExtension, LogoutReplyExtension};
+use cairn_protocol::messages::login::{LoginMethods, LogoutReply};
 use cairn_protocol::user_token::UserToken;
 use clap::Args;
 
@@ -89,10 +88,10 @@ impl Login {
             let jwt = method.jwt(config).await?;
             return Ok((method, jwt));
         }
-        let methods: Extended<LoginMethods, LoginMethodsExtension> = LoginConnection::new(config)?
+        let methods: LoginMethods = LoginConnection::new(config)?
             .call_internal(Method::LoginMethods, &())
             .await?;
-        let (service, mut issuers) = (methods.base.kerberos_principal, methods.base.issuers);
+        let (service, mut issuers) = (methods.kerberos_principal, methods.issuers);
         let tries_ticket = !service.is_empty() && self.issuer.is_none();
         if self.kerberos || (tries_ticket && issuers.is_empty()) {
             return Ok((LoginMethod::Kerberos, None));
@@ -116,7 +115,7 @@ impl Login {
         let Ok([issuer]) = <[_; 1]>::try_from(issuers) else {
             bail!("choose one of the cluster's issuers with --issuer: {all}");
         };
-        let is_relayed = methods.extension.relayed_issuers.contains(&issuer.url);
+        let is_relayed = methods.relayed_issuers.contains(&issuer.url);
         let (session, jwt) = IssuerSession::sign_in(config, issuer, is_relayed).await?;
         Ok((LoginMethod::Issuer(session), Some(jwt)))
     }
@@ -158,17 +157,17 @@ impl Logout {
 
 async fn revoke(global: &Global, cluster: &Cluster, token: &UserToken) -> anyhow::Result<()> {
     let connection = LoginConnection::new(&anonymous(global, cluster).await?)?;
-    let reply: Extended<bool, LogoutReplyExtension> = connection
+    let reply: LogoutReply = connection
         .call_internal(Method::Logout, &token.bytes().to_vec())
         .await?;
-    if !reply.base {
+    if !reply.is_revoked {
         complain(
             "note: the token stays valid, because many machines share it; `dfs token revoke` ends it on all",
         );
     }
-    let LogoutReplyExtension {
+    let LogoutReply {
         ended, ended_count, ..
-    } = reply.extension;
+    } = reply;
     for info in &ended {
         let kind = if info.is_s3_key { "S3 key" } else { "token" };
         complain(format_args!(

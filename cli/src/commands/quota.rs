@@ -125,9 +125,7 @@ async fn find(session: &mut Session, typed: &[OsString]) -> anyhow::Result<Vec<D
                 totals: usage.totals,
                 quota: usage.quota,
             }),
-            Some(None) => anyhow::bail!(
-                "quotas need feature level 6 (dfs admin upgrade), and a count of all files after it"
-            ),
+            Some(None) => anyhow::bail!("the cluster is still counting its files after an upgrade"),
             None => {}
         }
     }

@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use cairn_client::status::{self, datanode_space, datanode_state};
 use cairn_client::{
-    BackgroundStatus, ClusterReport, Mirror, SpaceBreakdown, counted, has_quorum, is_awaited,
-    verdict_with_background,
+    BackgroundStatus, ClusterReport, Health, Mirror, Severity, SpaceBreakdown, counted, has_quorum,
+    is_awaited,
 };
 use cairn_protocol::messages::admin::{ClusterCounts, DatanodeStatus, NamenodeStatus, StatusReply};
 use clap::Args;
@@ -66,7 +66,7 @@ impl Status {
         }
         let space = session.fs.space_breakdown(&status).await?;
         let (mut limits, mut expiry_warnings, mut backups) = (None, Vec::new(), Vec::new());
-        if has_quorum(&status) && status.level >= cairn_protocol::level::V0_4 {
+        if has_quorum(&status) {
             expiry_warnings = cairn_transfer::expiry::warnings(&session.fs).await;
             let jobs = timeout(MEMBER_PATIENCE, session.fs.internal().backup_jobs()).await;
             backups = jobs.ok().and_then(Result::ok).unwrap_or_default();
@@ -125,13 +125,27 @@ fn as_json(
     )
 }
 
+fn print_health(out: &mut impl Write, health: &Health) -> io::Result<()> {
+    writeln!(out, "{}", health.summary())?;
+    for finding in &health.findings {
+        let severity = match finding.severity {
+            Severity::Notice => "notice",
+            Severity::Warning => "warning",
+            Severity::Error => "error",
+        };
+        let code = finding.code.name();
+        writeln!(out, "  {severity} [{code}]: {}", finding.advice)?;
+    }
+    Ok(())
+}
+
 fn print(
     out: &mut impl Write,
     status: &StatusReply,
     background: Option<&BackgroundStatus>,
     space: SpaceBreakdown,
 ) -> io::Result<()> {
-    writeln!(out, "{}", verdict_with_background(status, background).text)?;
+    print_health(out, &Health::of(status, background))?;
     let cluster = hex(&status.cluster_id);
     writeln!(
         out,
@@ -475,7 +489,7 @@ mod tests {
         background.oldest_unscrubbed_ms = Some(2 * 86_400_000);
         let text = printed(&status(), Some(&background));
         assert!(
-            text.starts_with("All data can be read; 3 of 10 chunks are misplaced"),
+            text.starts_with("All data can be read. 3 of 10 chunks are misplaced"),
             "{text}"
         );
         assert!(

@@ -3,8 +3,7 @@
 use std::io::Write;
 
 use cairn_protocol::Method;
-use cairn_protocol::extension::Extended;
-use cairn_protocol::messages::user_token::{WhoAmIReply, WhoAmIReplyExtension, WhoAmIRequest};
+use cairn_protocol::messages::user_token::{WhoAmIReply, WhoAmIRequest};
 use clap::Args;
 
 use super::token::date;
@@ -19,9 +18,8 @@ pub(crate) async fn print(session: &mut Session, with_details: bool) -> anyhow::
     let request = WhoAmIRequest {
         caller: session.fs.asker(),
     };
-    let reply: Extended<WhoAmIReply, WhoAmIReplyExtension> =
-        session.fs.internal().call(Method::WhoAmI, &request).await?;
-    let (caller, login, out) = (reply.base.caller, reply.extension, &mut session.out);
+    let reply: WhoAmIReply = session.fs.internal().call(Method::WhoAmI, &request).await?;
+    let (caller, out) = (reply.caller, &mut session.out);
     let mut gids = vec![caller.gid];
     gids.extend(
         caller
@@ -40,7 +38,7 @@ pub(crate) async fn print(session: &mut Session, with_details: bool) -> anyhow::
         caller.uid,
         caller.gid
     )?;
-    if let Some(info) = reply.base.token {
+    if let Some(info) = reply.token {
         write!(
             out,
             " by token {}, valid until {}",
@@ -52,7 +50,7 @@ pub(crate) async fn print(session: &mut Session, with_details: bool) -> anyhow::
     if !with_details {
         return Ok(());
     }
-    for (label, value) in [("login", login.source), ("subject", login.subject)] {
+    for (label, value) in [("login", reply.source), ("subject", reply.subject)] {
         if !value.is_empty() {
             writeln!(out, "{label}: {}", value.escape_debug())?;
         }
@@ -62,7 +60,7 @@ pub(crate) async fn print(session: &mut Session, with_details: bool) -> anyhow::
             .map(|&gid| format!("{} ({gid})", names.group_name(gid))),
     );
     writeln!(out, "groups: {}", groups.join(", "))?;
-    for line in login.dropped_groups {
+    for line in reply.dropped_groups {
         writeln!(out, "dropped groups: {line}")?;
     }
     Ok(())

@@ -5,8 +5,8 @@ use std::time::Duration;
 use anyhow::Context;
 use cairn_client::{ClusterConfig, LoginConnection};
 use cairn_identity::oidc::{Endpoints, IssuerClient, Relay, Tokens};
+use cairn_protocol::Method;
 use cairn_protocol::messages::login::{IssuerInfo, RelayReply, RelayRequest};
-use cairn_protocol::method::MethodExtension;
 use serde::{Deserialize, Serialize};
 
 use crate::session::complain;
@@ -35,7 +35,7 @@ fn relay(mut config: ClusterConfig, issuer: String) -> Relay {
         (request.issuer, request.url, request.form) = (issuer.clone(), url, form);
         let call = async move {
             connection?
-                .call_internal(MethodExtension::RelayToIssuer, &request)
+                .call_internal(Method::RelayToIssuer, &request)
                 .await
         };
         Box::pin(async move {

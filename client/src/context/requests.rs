@@ -2,7 +2,6 @@
 //! writers and open files need. The `FileSystem` methods of the same names document them.
 
 use cairn_protocol::Method;
-use cairn_protocol::extension::Extended;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::Attributes;
 use cairn_protocol::messages::operation::{
@@ -11,7 +10,7 @@ use cairn_protocol::messages::operation::{
 use cairn_protocol::messages::query::{
     Extents, Freshness, LocatedExtents, QueryKind, QueryResult, Stat,
 };
-use cairn_protocol::messages::session::{SyncReply, SyncRequest, SyncRequestExtension};
+use cairn_protocol::messages::session::{SyncReply, SyncRequest};
 
 use super::Context;
 use crate::attribute_change::AttributeChange;
@@ -216,12 +215,11 @@ impl Context {
         }
     }
 
-    /// Syncs a file, and returns the version of which all bytes are on disk; 0 if the namenode does
-    /// not report one. It is idempotent, so it may wait for slow disks and be retried at another
+    /// Syncs a file, and returns the version of which all bytes are on disk.
+    /// It is idempotent, so it may wait for slow disks and be retried at another
     /// leader.
     pub(crate) async fn sync_inode(&self, subject: &Subject, inode: InodeId) -> Result<u64> {
-        self.sync_with(subject, inode, SyncRequestExtension::default())
-            .await
+        self.sync_with(subject, inode, None, None).await
     }
 
     /// Syncs the bytes from `offset` on as a close does, without waiting for a repair.
@@ -231,31 +229,28 @@ impl Context {
         inode: InodeId,
         offset: u64,
     ) -> Result<()> {
-        let mut extension = SyncRequestExtension::default();
-        extension.close_from = Some(offset);
-        self.sync_with(subject, inode, extension).await.map(drop)
+        let synced = self.sync_with(subject, inode, None, Some(offset));
+        synced.await.map(drop)
     }
 
+    /// [`SyncRequest`] explains the options.
     pub(crate) async fn sync_with(
         &self,
         subject: &Subject,
         inode: InodeId,
-        mut extension: SyncRequestExtension,
+        appended_version: Option<u64>,
+        close_from: Option<u64>,
     ) -> Result<u64> {
-        extension.appended_version.get_or_insert(u64::MAX);
         let namenode = &self.core().namenode;
         let patience = namenode.timeouts().patience;
         let request = SyncRequest {
             inode: inode.0,
             caller: self.asker(),
+            appended_version: appended_version.or(Some(u64::MAX)),
+            close_from,
         };
         let reply: std::result::Result<SyncReply, _> = namenode
-            .call_within(
-                Method::Sync,
-                &Extended::new(request, extension),
-                patience / 2,
-                patience,
-            )
+            .call_within(Method::Sync, &request, patience / 2, patience)
             .await;
         reply
             .map(|reply| reply.version)

@@ -9,7 +9,6 @@ use cairn_protocol::messages::admin::{
     StatusRequest, TransferLeadershipRequest,
 };
 use cairn_protocol::messages::session::{ClusterInfo, ClusterInfoRequest};
-use cairn_protocol::method::AnyMethod;
 use cairn_protocol::{ErrorCode, Method};
 use prost::Message;
 
@@ -33,7 +32,7 @@ impl FileSystem {
     }
 
     /// The Hadoop RPC and HTTP addresses, as `host:port`, of the namenodes that reply within
-    /// `timeout`. Namenodes before version 0.3.0 report none.
+    /// `timeout`.
     pub async fn gateway_addresses(&self, timeout: Duration) -> Vec<String> {
         let (namenode, request) = (&self.core().namenode, ClusterInfoRequest {});
         let replies = namenode.ask_all::<ClusterInfo>(Method::ClusterInfo, &request, timeout);
@@ -130,7 +129,7 @@ impl FileSystem {
     /// Like [`FileSystem::ask`], with another limit for a single attempt.
     pub(super) async fn ask_within<R: Message + Default>(
         &self,
-        method: impl Into<AnyMethod>,
+        method: Method,
         request: &impl Message,
         attempt_timeout: Duration,
     ) -> Result<R> {

@@ -1,12 +1,12 @@
 //! The records of backup jobs, and the hidden state of the inodes that they read.
 
 use cairn_protocol::ErrorCode;
+use cairn_protocol::Method;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::backup_job::{
     BackupJob, HIDDEN_STATES_MAX, HiddenState, HiddenStateReply, HiddenStateRequest,
     JOB_XATTR_PREFIX,
 };
-use cairn_protocol::method::MethodExtension;
 use prost::Message;
 
 use super::internal::Internal;
@@ -23,7 +23,7 @@ impl Internal<'_> {
                 .take(HIDDEN_STATES_MAX)
                 .copied()
                 .collect();
-            let page: HiddenStateReply = self.call(MethodExtension::HiddenState, &request).await?;
+            let page: HiddenStateReply = self.call(Method::HiddenState, &request).await?;
             if !(1..=request.inodes.len()).contains(&page.states.len()) {
                 return Err(Error::unexpected(&Subject::Cluster));
             }

@@ -4,12 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_protocol::extension::Extended;
-use cairn_protocol::messages::caching::{
-    InodeGroup, SubscribeReply, SubscribeReplyExtension, SubscribeRequest,
-    SubscribeRequestExtension,
-};
-use cairn_protocol::{ErrorCode, Method, level};
+use cairn_protocol::messages::caching::{InodeGroup, SubscribeReply, SubscribeRequest};
+use cairn_protocol::{ErrorCode, Method};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -49,9 +45,9 @@ pub struct ScopedWatch {
     /// The last call of `next` returned an event.
     has_delivered: bool,
     /// Sent with each poll.
-    extension: SubscribeRequestExtension,
-    /// Received with the last event.
-    pushed: SubscribeReplyExtension,
+    template: SubscribeRequest,
+    /// The reply that brought the last event, without its changes.
+    pushed: SubscribeReply,
 }
 
 impl CacheScope {
@@ -90,8 +86,8 @@ impl CacheScope {
             subscription: 0,
             refused_at: None,
             has_delivered: false,
-            extension: SubscribeRequestExtension::default(),
-            pushed: SubscribeReplyExtension::default(),
+            template: SubscribeRequest::default(),
+            pushed: SubscribeReply::default(),
         }
     }
 
@@ -136,9 +132,7 @@ impl CacheScope {
     async fn interruption(&self, index: u64) {
         let lingered = async {
             self.wait_for(Interest::has_additions).await;
-            if self.fs.feature_level() >= level::V0_4 {
-                let _ = timeout(CREATION_LINGER, self.wait_for(|it| it.is_urgent)).await;
-            }
+            let _ = timeout(CREATION_LINGER, self.wait_for(|it| it.is_urgent)).await;
             sleep(LINGER).await;
         };
         tokio::select! {
@@ -155,15 +149,15 @@ impl ScopedWatch {
         self.index
     }
 
-    /// The options of the following polls.
+    /// The following polls take `with_attributes` and `batched` from this.
     #[cfg(feature = "internal")]
-    pub fn extension_mut(&mut self) -> &mut SubscribeRequestExtension {
-        &mut self.extension
+    pub fn template_mut(&mut self) -> &mut SubscribeRequest {
+        &mut self.template
     }
 
     /// What the namenode sent along with the last event.
     #[cfg(feature = "internal")]
-    pub fn pushed(&self) -> &SubscribeReplyExtension {
+    pub fn pushed(&self) -> &SubscribeReply {
         &self.pushed
     }
 
@@ -175,7 +169,7 @@ impl ScopedWatch {
         if std::mem::take(&mut self.has_delivered) {
             self.scope.interest.send_modify(Interest::confirm);
         }
-        self.pushed = SubscribeReplyExtension::default();
+        self.pushed = SubscribeReply::default();
         let event = match self.next_subscribed().await? {
             Some(event) => event,
             None => self.next_unfiltered().await?,
@@ -191,7 +185,7 @@ impl ScopedWatch {
         let namenode = &fs.core().namenode;
         let timeouts = namenode.timeouts();
         let mut may_wait = true;
-        let is_batched = !self.extension.batched.is_empty();
+        let is_batched = !self.template.batched.is_empty();
         let longest_wait = if is_batched { BATCH_WAIT } else { WAIT };
         // A short poll confirms additions soon enough, unless it must start to report their changes.
         let can_carry =
@@ -208,8 +202,8 @@ impl ScopedWatch {
                 without_session: namenode.feed.session(),
                 add,
                 wait_ms: wait.as_millis() as u32,
+                ..self.template.clone()
             };
-            let request = Extended::new(request, self.extension.clone());
             let call = namenode.call_within(
                 Method::Subscribe,
                 &request,
@@ -221,26 +215,24 @@ impl ScopedWatch {
                 reply = call => reply,
                 () = self.scope.interruption(self.index), if waits => continue,
             };
-            let reply: Extended<SubscribeReply, _> = match reply {
+            let mut reply: SubscribeReply = match reply {
                 Ok(reply) => reply,
-                Err(error)
-                    if [ErrorCode::TooLarge, ErrorCode::NotSupported]
-                        .contains(&error.failure.code) =>
-                {
+                Err(error) if error.failure.code == ErrorCode::TooLarge => {
                     tracing::warn!(error = %error.failure, "cannot subscribe; following all changes");
                     self.refused_at = Some(Instant::now());
                     break;
                 }
                 Err(error) => return Err(error.into_error(&Subject::Cluster, timeouts.patience)),
             };
-            let (subscription, mut changes) = (reply.base.subscription, reply.base.changes);
+            let subscription = reply.subscription;
+            let mut changes = std::mem::take(&mut reply.changes);
             if changes.lost || (subscription == 0 && self.subscription == 0) {
                 break;
             }
             self.subscription = subscription;
             if subscription != 0 {
                 self.index = changes.upto_index;
-                self.pushed = reply.extension;
+                self.pushed = reply;
                 changes.sets.retain(|set| !fs.is_own_change(set));
                 return Ok(Some(WatchEvent::Changes(changes.sets)));
             }
@@ -251,7 +243,6 @@ impl ScopedWatch {
     /// The inodes to add with the next poll, or `None` if no subscription is possible.
     fn additions(&self) -> Option<Vec<InodeGroup>> {
         let is_possible = self.options.others_only
-            && self.scope.fs.feature_level() >= level::SCALE
             && self
                 .refused_at
                 .is_none_or(|at| at.elapsed() > REFUSAL_PAUSE);

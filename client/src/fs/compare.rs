@@ -2,11 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::{Attributes, Extent, InodeKind, Location};
-use cairn_protocol::messages::query::{Extents, QueryKind, QueryResult};
-use cairn_protocol::messages::snapshot::{DirectorySettings, GetDirectorySettings};
+use cairn_protocol::messages::properties::Copier;
+use cairn_protocol::messages::query::Extents;
 
 use super::FileSystem;
 use crate::error::{Error, Result, Subject};
@@ -16,7 +15,7 @@ const READ_BYTES: usize = 1 << 20;
 
 impl FileSystem {
     /// Whether two inodes have the same content and extended attributes, including ACLs. The content
-    /// of a directory is its settings. What cannot be read counts as different.
+    /// of a directory is its properties. What cannot be read counts as different.
     pub(super) async fn have_same_content(&self, a: &Attributes, b: &Attributes) -> Result<bool> {
         match self.compare_content(a, b).await {
             Err(Error::Refused { .. } | Error::DataLost { .. }) => Ok(false),
@@ -33,15 +32,19 @@ impl FileSystem {
             return Ok(false);
         }
         Ok(match a.kind() {
-            InodeKind::Directory => {
-                self.directory_settings(first).await? == self.directory_settings(second).await?
-            }
+            InodeKind::Directory => self.have_same_properties(first, second).await?,
             InodeKind::File => {
                 self.have_same_extents(first, second).await?
                     || self.have_same_bytes(first, second, a.size).await?
             }
             _ => true,
         })
+    }
+
+    /// Whether they agree in the properties that a restore keeps.
+    pub(super) async fn have_same_properties(&self, a: InodeId, b: InodeId) -> Result<bool> {
+        let (a, b) = tokio::try_join!(self.properties(a), self.properties(b))?;
+        Ok(Copier::SnapshotRestore.mask(&a, &b).is_empty())
     }
 
     /// Chunks are append-only, so equal extents prove equal bytes.
@@ -96,20 +99,5 @@ impl FileSystem {
             all.insert(name, value);
         }
         Ok(all)
-    }
-
-    /// `None` if the namenode is too old to say.
-    pub(super) async fn directory_settings(
-        &self,
-        inode: InodeId,
-    ) -> Result<Option<DirectorySettings>> {
-        let (location, subject) = (Location::inode(inode), Subject::Inode(inode));
-        let query = QueryKind::GetDirectorySettings(GetDirectorySettings { location });
-        match self.context.query(&subject, query).await {
-            Ok(QueryResult::DirectorySettings(settings)) => Ok(Some(settings)),
-            Ok(_) => Err(Error::unexpected(&subject)),
-            Err(error) if error.code() == ErrorCode::NotSupported => Ok(None),
-            Err(error) => Err(error),
-        }
     }
 }

@@ -37,7 +37,6 @@ pub struct StagedCopy {
     unnamed: UnnamedFile,
     target: Place,
     if_exists: IfExists,
-    is_linked: bool,
 }
 
 impl FileSystem {
@@ -101,11 +100,10 @@ impl FileSystem {
             } else {
                 IfExists::Fail
             },
-            is_linked: false,
         };
         let size = self.share_content(source, copy.inode()).await;
         let size = size.map_err(|error| error.about(from));
-        copy.attributes.size = copy.unnamed.explain(&self.context, &subject, size).await?;
+        copy.attributes.size = copy.unnamed.explain(&subject, size).await?;
         Ok(copy)
     }
 
@@ -141,26 +139,19 @@ impl StagedCopy {
     }
 
     /// Records that the caller has linked the copy itself.
-    pub(super) fn mark_linked(&mut self) {
-        self.is_linked = true;
+    pub(super) fn mark_linked(&self) {
+        self.unnamed.keep();
     }
 
     /// Gives the copy its name. Not cancel-safe: it may have its name or not.
-    pub async fn link(mut self) -> Result<Attributes> {
+    pub async fn link(self) -> Result<Attributes> {
         let linked = self
             .fs
             .link_with(self.inode(), &self.target, self.if_exists)
             .await;
-        self.is_linked = linked.is_ok();
-        let (context, subject) = (&self.fs.context, self.target.subject());
-        self.unnamed.explain(context, &subject, linked).await
-    }
-}
-
-impl Drop for StagedCopy {
-    fn drop(&mut self) {
-        if !self.is_linked {
-            self.fs.context.release_later(self.inode());
+        if linked.is_ok() {
+            self.unnamed.keep();
         }
+        self.unnamed.explain(&self.target.subject(), linked).await
     }
 }

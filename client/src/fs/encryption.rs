@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use cairn_protocol::ErrorCode;
+use cairn_protocol::Method;
 use cairn_protocol::messages::encryption::{
     EncryptionStatusReply, EncryptionStatusRequest, RequireEncryptionRequest,
 };
-use cairn_protocol::method::MethodExtension;
 use tokio::time::Instant;
 
 use super::internal::Internal;
@@ -38,20 +37,15 @@ impl Internal<'_> {
     pub async fn confirm_encryption(self) -> Result<bool> {
         let mut request = EncryptionStatusRequest::default();
         (request.caller, request.start) = (self.0.asker(), u64::MAX);
-        let reply = self.call::<EncryptionStatusReply>(MethodExtension::EncryptionStatus, &request);
-        match reply.await {
-            // The cluster is below the feature level that has the requirement.
-            Err(error) if error.code() == ErrorCode::NotSupported => Ok(false),
-            reply => Ok(reply?.is_required),
-        }
+        let reply = self.call::<EncryptionStatusReply>(Method::EncryptionStatus, &request);
+        Ok(reply.await?.is_required)
     }
 
     /// Sets or lifts the requirement.
     pub async fn require_encryption(self, is_required: bool) -> Result<()> {
         let mut request = RequireEncryptionRequest::default();
         (request.caller, request.is_required) = (self.0.asker(), is_required);
-        self.call(MethodExtension::RequireEncryption, &request)
-            .await
+        self.call(Method::RequireEncryption, &request).await
     }
 
     /// All nodes and their directories, as one page.
@@ -59,9 +53,8 @@ impl Internal<'_> {
         let (mut request, mut nodes) = (EncryptionStatusRequest::default(), Vec::new());
         request.caller = self.0.asker();
         loop {
-            let mut page: EncryptionStatusReply = self
-                .call(MethodExtension::EncryptionStatus, &request)
-                .await?;
+            let mut page: EncryptionStatusReply =
+                self.call(Method::EncryptionStatus, &request).await?;
             nodes.append(&mut page.nodes);
             if page.next == 0 {
                 page.nodes = nodes;

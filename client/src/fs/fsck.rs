@@ -8,7 +8,6 @@ use cairn_protocol::messages::admin::{
     FileProblem, FsckFilesReply, FsckFilesRequest, FsckReply, FsckRequest,
 };
 use cairn_protocol::messages::leased_files::{LeasedFilesPage, ListLeasedFilesRequest};
-use cairn_protocol::method::AnyMethod;
 use prost::Message;
 
 use super::FileSystem;
@@ -39,9 +38,6 @@ impl FileSystem {
     }
 
     /// Checks these files and the replicas of their chunks, and nothing else.
-    ///
-    /// # Errors
-    /// `NotSupported` if the leader's software is too old, even without any file.
     pub async fn fsck_files(&self, files: &[InodeId]) -> Result<Vec<FileProblem>> {
         let mut seen = BTreeSet::new();
         self.file_problems(files, |it| {
@@ -77,9 +73,6 @@ impl FileSystem {
     }
 
     /// One page of the files that have a write lease. `after` is 0, or `next` of the last page.
-    ///
-    /// # Errors
-    /// `NotSupported` if the leader's software is too old.
     pub async fn list_leased_files(&self, after: u64) -> Result<LeasedFilesPage> {
         let request = ListLeasedFilesRequest {
             caller: self.asker(),
@@ -91,7 +84,7 @@ impl FileSystem {
     /// A slow page would be as slow again, so one attempt gets the whole timeout.
     pub(super) async fn ask_for_page<R: Message + Default>(
         &self,
-        method: impl Into<AnyMethod>,
+        method: Method,
         request: &impl Message,
     ) -> Result<R> {
         let timeout = self.core().config.timeouts.patience;

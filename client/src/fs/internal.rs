@@ -20,9 +20,8 @@ use cairn_protocol::messages::operation::{
     Transaction, Unlink,
 };
 use cairn_protocol::messages::session::{KeepAliveReply, KeepAliveRequest};
-use cairn_protocol::messages::space::{CompactReply, CompactRequest, SpaceReplyExtension};
+use cairn_protocol::messages::space::{CompactReply, CompactRequest};
 use cairn_protocol::messages::trash::DeletionOrigin;
-use cairn_protocol::method::{AnyMethod, MethodExtension};
 use cairn_protocol::{ErrorCode, Failure, Method};
 use futures::future::try_join_all;
 
@@ -79,13 +78,10 @@ impl Internal<'_> {
             .0
             .core()
             .namenode
-            .ask_all::<TopReply>(MethodExtension::Top, &request, timeout)
+            .ask_all::<TopReply>(Method::Top, &request, timeout)
             .await;
         if replies.is_empty() {
-            return Ok(self
-                .call::<TopReply>(MethodExtension::Top, &request)
-                .await?
-                .rows);
+            return Ok(self.call::<TopReply>(Method::Top, &request).await?.rows);
         }
         // Two addresses may lead to one namenode.
         let distinct = std::collections::BTreeMap::from_iter(
@@ -104,7 +100,7 @@ impl Internal<'_> {
         let (mut request, mut all) = (ListClientsRequest::default(), Vec::new());
         request.caller = self.0.asker();
         loop {
-            let page: ListClientsReply = self.call(MethodExtension::ListClients, &request).await?;
+            let page: ListClientsReply = self.call(Method::ListClients, &request).await?;
             all.extend(page.clients);
             if page.next == 0 {
                 return Ok(all);
@@ -118,24 +114,16 @@ impl Internal<'_> {
         let mut request = EvictClientRequest::default();
         (request.caller, request.client) = (self.0.asker(), client);
         // A new leader knows nothing of the eviction until the request is repeated.
-        while !self
-            .call::<bool>(MethodExtension::EvictClient, &request)
-            .await?
-        {
+        while !self.call::<bool>(Method::EvictClient, &request).await? {
             tokio::time::sleep(std::time::Duration::from_millis(250)).await;
         }
         Ok(())
     }
 
-    /// What the leader knows about the space beyond the status. An older one reports zeros.
-    pub async fn space(self) -> Result<SpaceReplyExtension> {
-        Ok(self.0.space_report().await?.unwrap_or_default().extension)
-    }
-
     /// Sends one request of `dfs admin compact`, in the name of this client's user.
     pub async fn compact(self, mut request: CompactRequest) -> Result<CompactReply> {
         request.caller = self.0.asker();
-        self.call(MethodExtension::Compact, &request).await
+        self.call(Method::Compact, &request).await
     }
 
     /// The checksum of the token with which this client connects.
@@ -148,10 +136,10 @@ impl Internal<'_> {
             .map(|it| cairn_protocol::checksum::crc32c(it.bytes()))
     }
 
-    /// Sends the leader a request that may be repeated. Either message may be an extended one.
+    /// Sends the leader a request that may be repeated.
     pub async fn call<R: prost::Message + Default>(
         self,
-        method: impl Into<AnyMethod>,
+        method: Method,
         request: &impl prost::Message,
     ) -> Result<R> {
         let attempt_timeout = self.0.core().config.timeouts.patience / 6;
@@ -165,7 +153,7 @@ impl Internal<'_> {
     }
 
     /// Leaves it to the caller to link or release a copy.
-    pub fn detach(self, mut copy: StagedCopy) -> Attributes {
+    pub fn detach(self, copy: StagedCopy) -> Attributes {
         copy.mark_linked();
         copy.attributes().clone()
     }
@@ -218,8 +206,7 @@ impl Internal<'_> {
         }
     }
 
-    /// Checks whether files can be read, from `offset` in the first one on. Fails with
-    /// `NotSupported` if the leader is older than version 0.4.0.
+    /// Checks whether files can be read, from `offset` in the first one on.
     pub async fn find_lost_files(
         self,
         files: &[&Attributes],
@@ -232,18 +219,16 @@ impl Internal<'_> {
         // The namenode verifies only as many handles as there are distinct inodes.
         request.handles.sort_unstable();
         request.handles.dedup();
-        self.0
-            .ask_for_page(MethodExtension::FindLostFiles, &request)
-            .await
+        self.0.ask_for_page(Method::FindLostFiles, &request).await
     }
 
-    /// The expiry policies of these directory inodes. Fails with `NotSupported` below level 15.
+    /// The expiry policies of these directory inodes.
     pub async fn list_expiry(self, directories: RangeInclusive<u64>) -> Result<Vec<ExpiryStatus>> {
         let (mut request, mut all) = (ListExpiryRequest::default(), Vec::new());
         request.caller = self.0.asker();
         (request.first, request.last) = directories.into_inner();
         loop {
-            let page: ListExpiryReply = self.call(MethodExtension::ListExpiry, &request).await?;
+            let page: ListExpiryReply = self.call(Method::ListExpiry, &request).await?;
             all.extend(page.policies);
             if page.next == 0 {
                 return Ok(all);
@@ -257,7 +242,7 @@ impl Internal<'_> {
         let mut request = ListExpiryRequest::default();
         (request.caller, request.path) = (self.0.asker(), path.to_vec());
         (request.first, request.last) = (directory, directory);
-        let mut page: ListExpiryReply = self.call(MethodExtension::ListExpiry, &request).await?;
+        let mut page: ListExpiryReply = self.call(Method::ListExpiry, &request).await?;
         Ok(page.policies.pop())
     }
 
@@ -273,29 +258,13 @@ impl Internal<'_> {
         mut policy: ExpiryPolicy,
         expected: Option<ExpiryPolicy>,
     ) -> Result<()> {
-        // An older namenode refuses this, but would ignore the change and report success.
-        self.list_expiry(0..=0).await?;
         if action == ExpiryAction::Set {
             // Apply reports whatever is wrong with the path.
-            policy.real_path = self.real_path(&policy.path).await.unwrap_or_default();
+            policy.real_path = self.0.real_path(&policy.path).await.unwrap_or_default();
         }
         let (subject, mut change) = (Subject::Path(policy.path.clone()), ExpiryChange::default());
         (change.action, change.policy, change.expected) = (action.into(), policy, expected);
         self.send_expiry(&subject, change, Vec::new()).await
-    }
-
-    /// The same normalised path without symbolic links.
-    pub async fn real_path(self, path: &[u8]) -> Result<Vec<u8>> {
-        let ends = (1..=path.len()).filter(|end| path.get(*end).is_none_or(|it| *it == b'/'));
-        for end in ends {
-            if self.0.stat_link(&path[..end]).await?.kind() == InodeKind::Symlink {
-                return self
-                    .0
-                    .find_path(self.0.stat(path).await?.inode.into())
-                    .await;
-            }
-        }
-        Ok(path.to_vec())
     }
 
     /// Sends a change with its transaction. Those of one `time_ms` are one deletion in the trash.
@@ -327,8 +296,8 @@ impl Internal<'_> {
             Err(error) if error.code() == ErrorCode::PreconditionFailed => {}
             listed => return listed.map(|_| true),
         }
-        let settings = self.0.directory_settings(directory).await?;
-        Ok(settings.is_some_and(|it| it.quota.is_some() || it.is_trash_exempt))
+        let settings = self.0.properties(directory).await?;
+        Ok(settings.quota.is_some() || settings.is_trash_exempt)
     }
 
     /// Syncs what [`OpenFile::append`] has committed, as a close must. Cancel-safe.
@@ -395,7 +364,13 @@ impl Internal<'_> {
     pub async fn renew_orphan(self, session: u64) -> Result<()> {
         let _: KeepAliveReply = self
             .0
-            .ask(Method::KeepAlive, &KeepAliveRequest { session })
+            .ask(
+                Method::KeepAlive,
+                &KeepAliveRequest {
+                    session,
+                    ..KeepAliveRequest::default()
+                },
+            )
             .await?;
         Ok(())
     }

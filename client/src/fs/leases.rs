@@ -9,7 +9,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_protocol::Method;
 use cairn_protocol::ids::InodeId;
-use cairn_protocol::level;
 use cairn_protocol::messages::common::{Attributes, InodeKind};
 use cairn_protocol::messages::lease::{
     AcquireLease, CreateLeased, EndLease, LeaseHolderReply, LeaseHolderRequest,
@@ -46,8 +45,7 @@ impl FileSystem {
     /// instead of ending the lease.
     pub fn respecting_leases(&self) -> Self {
         let mut fs = self.clone();
-        // Below this level there are no leases.
-        fs.context.mutation_options().respects_leases = self.feature_level() >= level::HDFS;
+        fs.context.mutation_options().respects_leases = true;
         fs
     }
 

@@ -7,7 +7,6 @@ use cairn_protocol::messages::login::{
     BlockKey, BlockKeys, DelegationTokenRequest, LoginGrant, LoginMethods, LoginRequest,
     RevokeUserRequest, RotateTokenKeyRequest,
 };
-use cairn_protocol::method::AnyMethod;
 use cairn_protocol::user_token::UserToken;
 use prost::Message;
 
@@ -44,7 +43,7 @@ impl LoginConnection {
     #[cfg(feature = "internal")]
     pub async fn call_internal<R: Message + Default>(
         &self,
-        method: impl Into<AnyMethod>,
+        method: Method,
         request: &impl Message,
     ) -> Result<R> {
         self.call(method, request).await
@@ -52,7 +51,7 @@ impl LoginConnection {
 
     async fn call<R: Message + Default>(
         &self,
-        method: impl Into<AnyMethod>,
+        method: Method,
         request: &impl Message,
     ) -> Result<R> {
         let timeout = self.0.timeouts().patience;

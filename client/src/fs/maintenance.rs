@@ -40,7 +40,7 @@ impl FileSystem {
     /// Changes the limits of background work that `background` has, and returns all of them.
     ///
     /// # Errors
-    /// `InvalidArgument` for a value out of range, and `NotSupported` below feature level 10.
+    /// `InvalidArgument` for a value out of range.
     pub async fn set_background_settings(
         &self,
         background: BackgroundSettings,

@@ -1,13 +1,9 @@
 //! Asks whether datanodes may stop, and overrides the leader's refusal.
 
 use cairn_protocol::Method;
-use cairn_protocol::extension::Extended;
 use cairn_protocol::ids::DatanodeId;
-use cairn_protocol::messages::admin::{AdminReply, DatanodeAdminState, SetDatanodeStateRequest};
-use cairn_protocol::messages::margin::{
-    AdminReplyExtension, OkToStopRequest, SetDatanodeStateRequestExtension, StopAssessment,
-};
-use cairn_protocol::method::MethodExtension;
+use cairn_protocol::messages::admin::{DatanodeAdminState, SetDatanodeStateRequest};
+use cairn_protocol::messages::margin::{OkToStopRequest, SetDatanodeStateReply, StopAssessment};
 
 use super::FileSystem;
 use crate::error::Result;
@@ -33,8 +29,7 @@ impl FileSystem {
         request.datanodes = datanodes.iter().map(|id| id.0).collect();
         // A repeated attempt would start the leader's scan again.
         let timeout = self.core().config.timeouts.patience;
-        self.ask_within(MethodExtension::OkToStop, &request, timeout)
-            .await
+        self.ask_within(Method::OkToStop, &request, timeout).await
     }
 
     /// Changes a datanode's state, or with `None` forgets it, even if that puts data or writes at
@@ -58,13 +53,12 @@ impl FileSystem {
             datanode: datanode.0,
             state: state.unwrap_or(DatanodeAdminState::Decommissioned).into(),
             forget: state.is_none(),
+            force,
         };
-        let mut request = Extended::new(request, SetDatanodeStateRequestExtension::default());
-        request.extension.force = force;
         let timeout = self.core().config.timeouts.patience;
-        let reply: Extended<AdminReply, AdminReplyExtension> = self
+        let reply: SetDatanodeStateReply = self
             .ask_within(Method::SetDatanodeState, &request, timeout)
             .await?;
-        Ok(reply.extension.risks)
+        Ok(reply.risks)
     }
 }

@@ -26,7 +26,6 @@ pub(crate) mod cache_scope;
 mod compare;
 pub(crate) mod copy;
 mod data;
-mod defragment;
 #[cfg(feature = "internal")]
 mod encryption;
 mod find_path;
@@ -44,9 +43,11 @@ mod mount_support;
 mod names;
 mod namespace;
 pub(crate) mod objects;
+mod properties;
 pub(crate) mod query;
 mod quota;
 mod read_files;
+mod real_path;
 pub(crate) mod small_files;
 pub(crate) mod snapshot_changes;
 pub(crate) mod snapshot_diff;
@@ -180,7 +181,7 @@ impl FileSystem {
         self.context.settings()
     }
 
-    /// The cluster's feature level as last heard; 1 if its namenodes are too old to report it.
+    /// The cluster's feature level as last heard.
     pub fn feature_level(&self) -> u32 {
         self.core().namenode.feature_level()
     }

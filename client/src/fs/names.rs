@@ -13,9 +13,6 @@ use crate::fs::FileSystem;
 impl FileSystem {
     /// The users and groups of the cluster's name table that have one of these names or ids.
     /// Accounts of a machine's name service are not in the table. Cancel-safe.
-    ///
-    /// # Errors
-    /// `NotSupported` below feature level 4, unless both lists are empty.
     pub async fn look_up_names(&self, names: &[&str], ids: &[u32]) -> Result<Vec<NameEntry>> {
         let mut names = names.chunks(NAMES_PER_REQUEST_MAX);
         let mut ids = ids.chunks(NAMES_PER_REQUEST_MAX);
@@ -38,7 +35,7 @@ impl FileSystem {
     /// the cluster takes groups from an issuer.
     ///
     /// # Errors
-    /// `NotSupported` below feature level 4. `InvalidArgument` for an invalid name or one that has
+    /// `InvalidArgument` for an invalid name or one that has
     /// an account on the leader's machine. `NotPermitted` under `auth = "tokens"` for a user other
     /// than the superuser. `QuotaExceeded` if the table is full.
     pub async fn register_names(&self, users: &[&str], groups: &[&str]) -> Result<()> {
@@ -54,7 +51,7 @@ impl FileSystem {
     /// Removes the entry with this id. Files keep the id, which is never reused. Idempotent.
     ///
     /// # Errors
-    /// `NotSupported` below feature level 11. `NotPermitted` for a user other than the superuser.
+    /// `NotPermitted` for a user other than the superuser.
     /// `InvalidArgument` for an id that the table never assigned.
     pub async fn retire_name(&self, id: u32) -> Result<()> {
         let request = RetireNameRequest {

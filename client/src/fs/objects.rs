@@ -30,6 +30,9 @@ pub struct Object {
     pub attributes: Attributes,
     /// The record that it was published with; empty if its content was written in another way.
     pub record: Vec<u8>,
+    /// With the inode, it identifies the content of a file that has no record. A change of names or
+    /// attributes leaves it alone.
+    pub content_version: u64,
     /// The requested extended attributes that it has.
     pub xattrs: Vec<ObjectXattr>,
     /// From [`FileSystem::open_object`], unless it is a directory. Reads fail with
@@ -53,23 +56,13 @@ impl Object {
     }
 }
 
-/// An object or an entry of a listing, with the version of its content.
+/// An object or a common prefix in a listing.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
-pub struct Versioned<T> {
-    /// The object or entry.
-    pub item: T,
-    /// With the inode, it identifies the content of a file that has no record. From feature
-    /// level 9 on, a change of names or attributes leaves it alone.
+pub struct ListedObject {
+    /// As the namenode lists it.
+    pub entry: TreeEntry,
+    /// See [`Object::content_version`].
     pub content_version: u64,
-}
-
-impl<T> std::ops::Deref for Versioned<T> {
-    type Target = T;
-
-    fn deref(&self) -> &T {
-        &self.item
-    }
 }
 
 pub(super) fn subject(object: &ObjectLocation) -> Subject {
@@ -93,10 +86,7 @@ impl FileSystem {
         object: &ObjectLocation,
         xattrs: &[&str],
     ) -> Result<Option<Object>> {
-        Ok(self
-            .find_object(object, xattrs, false)
-            .await?
-            .map(|found| found.item))
+        self.find_object(object, xattrs, false).await
     }
 
     /// The same with a reader, in the same request. Cancel-safe.
@@ -105,27 +95,6 @@ impl FileSystem {
         object: &ObjectLocation,
         xattrs: &[&str],
     ) -> Result<Option<Object>> {
-        Ok(self
-            .find_object(object, xattrs, true)
-            .await?
-            .map(|found| found.item))
-    }
-
-    /// [`FileSystem::stat_object`] with the version of the content.
-    pub async fn stat_object_versioned(
-        &self,
-        object: &ObjectLocation,
-        xattrs: &[&str],
-    ) -> Result<Option<Versioned<Object>>> {
-        self.find_object(object, xattrs, false).await
-    }
-
-    /// [`FileSystem::open_object`] with the version of the content.
-    pub async fn open_object_versioned(
-        &self,
-        object: &ObjectLocation,
-        xattrs: &[&str],
-    ) -> Result<Option<Versioned<Object>>> {
         self.find_object(object, xattrs, true).await
     }
 
@@ -134,7 +103,7 @@ impl FileSystem {
         object: &ObjectLocation,
         xattrs: &[&str],
         locate: bool,
-    ) -> Result<Option<Versioned<Object>>> {
+    ) -> Result<Option<Object>> {
         let subject = subject(object);
         let query = QueryKind::StatObject(StatObject {
             object: object.clone(),
@@ -148,34 +117,18 @@ impl FileSystem {
             return Ok(None);
         };
         let pin = |located| Reader::pinned(&self.context, subject, located);
-        let content_version = match status.content_version {
-            0 => attributes.version,
-            version => version,
-        };
-        let item = Object {
+        Ok(Some(Object {
             attributes,
             record: status.record,
+            content_version: status.content_version,
             xattrs: status.xattrs,
             reader: status.extents.map(pin).transpose()?,
-        };
-        Ok(Some(Versioned {
-            item,
-            content_version,
         }))
     }
 
     /// The first `query.limit` objects and common prefixes; fewer only if there are no more.
     /// Cancel-safe.
-    pub async fn list_tree(&self, query: ListTree) -> Result<Vec<TreeEntry>> {
-        let entries = self.list_tree_versioned(query).await?;
-        Ok(entries.into_iter().map(|entry| entry.item).collect())
-    }
-
-    /// [`FileSystem::list_tree`] with the version of each content.
-    pub async fn list_tree_versioned(
-        &self,
-        mut query: ListTree,
-    ) -> Result<Vec<Versioned<TreeEntry>>> {
+    pub async fn list_tree(&self, mut query: ListTree) -> Result<Vec<ListedObject>> {
         let subject = Subject::Path(query.bucket.path.clone());
         let mut entries = Vec::new();
         while query.limit > 0 {
@@ -187,15 +140,11 @@ impl FileSystem {
                 query.after.clone_from(&last.key);
             }
             query.limit = query.limit.saturating_sub(page.entries.len() as u32);
-            let mut versions = page.content_versions.into_iter();
-            for item in page.entries {
-                let version = item.attributes.as_ref().map_or(0, |it| it.version);
-                let content_version = versions.next().unwrap_or(version);
-                entries.push(Versioned {
-                    item,
-                    content_version,
-                });
-            }
+            let listed = page.entries.into_iter().zip(page.content_versions);
+            entries.extend(listed.map(|(entry, content_version)| ListedObject {
+                entry,
+                content_version,
+            }));
             match page.cursor {
                 Some(cursor) => query.cursor = cursor,
                 None => break,
@@ -261,11 +210,9 @@ impl FileSystem {
 
 /// The directory whose replication a new object probably gets.
 fn parent(object: &ObjectLocation) -> Place {
-    let mut location = object.location();
+    let location = object.location();
     if location.inode != 0 {
         return Place::Inode(location.inode.into());
     }
-    let slash = location.path.iter().rposition(|&byte| byte == b'/');
-    location.path.truncate(slash.unwrap_or(0).max(1));
-    Place::Path(location.path)
+    Place::Path(crate::path::parent(&location.path))
 }

@@ -2,7 +2,6 @@
 
 use std::collections::VecDeque;
 
-use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::{Attributes, Location};
 use cairn_protocol::messages::query::{
@@ -106,7 +105,7 @@ impl FileSystem {
         let subject = Subject::Inode(directory);
         let list = QueryKind::ListMarked(List {
             location: Location::inode(directory),
-            start_after: start_after.clone(),
+            start_after,
             limit: PAGE_ENTRIES,
             attributes: true,
         });
@@ -117,16 +116,6 @@ impl FileSystem {
                 Ok(page)
             }
             Ok(_) => Err(Error::unexpected(&subject)),
-            Err(error) if error.code() == ErrorCode::NotSupported => {
-                let listing = self
-                    .list_page(directory, start_after, PAGE_ENTRIES, true)
-                    .await?;
-                let has_xattrs = vec![true; listing.entries.len()];
-                Ok(MarkedListing {
-                    listing,
-                    has_xattrs,
-                })
-            }
             Err(error) => Err(error),
         }
     }

@@ -1,7 +1,6 @@
 //! Reads many files by path: the small ones in batches, and the rest one by one.
 
 use bytes::Bytes;
-use cairn_protocol::ErrorCode;
 use cairn_protocol::limits::SMALL_FILES_MAX;
 use cairn_protocol::messages::query::{QueryKind, QueryResult, SmallFiles};
 use futures::{StreamExt, TryStreamExt, stream};
@@ -88,7 +87,6 @@ impl FileSystem {
                 it
             }
             Ok(_) => return Err(Error::unexpected(&Subject::Cluster)),
-            Err(error) if error.code() == ErrorCode::NotSupported => return Ok(contents),
             Err(error) => return Err(error),
         };
         let (positions, pages): (Vec<usize>, Vec<_>) = located

@@ -1,7 +1,6 @@
 //! Reads many small files with one query and one request per chunk.
 
 use bytes::Bytes;
-use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::limits;
 use cairn_protocol::messages::common::Attributes;
@@ -96,7 +95,6 @@ impl FileSystem {
         let files = match self.context.query(&subject, query).await {
             Ok(QueryResult::LocatedFiles(it)) if it.files.len() <= inodes.len() => it.files,
             Ok(_) => return Err(Error::unexpected(&subject)),
-            Err(error) if error.code() == ErrorCode::NotSupported => return Ok(Vec::new()),
             Err(error) => return Err(error),
         };
         let pages: Option<Vec<_>> = files

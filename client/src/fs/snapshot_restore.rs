@@ -27,19 +27,6 @@ pub struct SnapshotRestoreOptions {
     pub delete: bool,
 }
 
-/// What a restore did.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct SnapshotRestoreReport {
-    /// Files and directories that were created or replaced.
-    pub restored: u64,
-    /// Files that had not changed since the snapshot.
-    pub unchanged: u64,
-    /// Files and trees that were removed.
-    pub removed: u64,
-    /// What the cluster refused. The restore went on with the rest.
-    pub failures: Vec<Error>,
-}
-
 /// What a restore does with one path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -94,6 +81,11 @@ impl SnapshotRestoreLog {
         self.entries.push(SnapshotRestoreEntry { path, action });
     }
 
+    fn add_failures(&mut self, path: &[u8], refusals: Vec<Error>) {
+        let about = |error: Error| error.about(Subject::Path(path.to_vec()));
+        self.failures.extend(refusals.into_iter().map(about));
+    }
+
     /// Records a refusal, and passes any other error on.
     fn check<T>(&mut self, path: &[u8], result: Result<T>) -> Result<Option<T>> {
         match result.map_err(|error| error.about(Subject::Path(path.to_vec()))) {
@@ -122,33 +114,9 @@ impl FileSystem {
     ///
     /// # Errors
     /// `InvalidArgument` if `source` is not in a snapshot. `NotADirectory` if a parent of the original path is now a file or a
-    /// symbolic link. `IsADirectory` or `NotADirectory` if another target exists and is of the wrong kind. Refusals of single
-    /// files are in the report.
+    /// symbolic link. `IsADirectory` or `NotADirectory` if another target exists and is of the wrong kind. After an error nothing
+    /// has changed. Later failures are in the log.
     pub async fn restore_snapshot(
-        &self,
-        source: impl AsRef<[u8]>,
-        target: &[u8],
-        options: SnapshotRestoreOptions,
-    ) -> Result<SnapshotRestoreReport> {
-        let mut log = self
-            .restore_snapshot_logged(source, target, options)
-            .await?;
-        if let Some(fatal) = log
-            .failures
-            .pop_if(|it| !matches!(it, Error::Refused { .. }))
-        {
-            return Err(fatal);
-        }
-        Ok(SnapshotRestoreReport {
-            restored: log.restored(),
-            unchanged: log.unchanged,
-            removed: log.count(SnapshotRestoreAction::Deleted),
-            failures: log.failures,
-        })
-    }
-
-    /// Like [`FileSystem::restore_snapshot`], but names every path. If this returns an error, nothing has changed.
-    pub async fn restore_snapshot_logged(
         &self,
         source: impl AsRef<[u8]>,
         target: &[u8],
@@ -160,7 +128,7 @@ impl FileSystem {
         Ok(restore.log.sorted())
     }
 
-    /// What [`FileSystem::restore_snapshot_logged`] would do, and the failures that can be foreseen. Changes nothing. Cancel-safe.
+    /// What [`FileSystem::restore_snapshot`] would do, and the failures that can be foreseen. Changes nothing. Cancel-safe.
     pub async fn preview_snapshot_restore(
         &self,
         source: impl AsRef<[u8]>,

@@ -1,10 +1,8 @@
 //! What occupies the cluster's space, and how much is left.
 
-use cairn_protocol::extension::Extended;
+use cairn_protocol::Method;
 use cairn_protocol::messages::admin::{SpaceReply, SpaceRequest, StatusReply};
-use cairn_protocol::messages::space::SpaceReplyExtension;
 use cairn_protocol::space::SpaceBreakdown;
-use cairn_protocol::{ErrorCode, Method};
 
 use super::FileSystem;
 use crate::error::Result;
@@ -16,28 +14,21 @@ impl FileSystem {
     pub async fn space_breakdown(&self, status: &StatusReply) -> Result<SpaceBreakdown> {
         let mut report = None;
         if status.counts.chunks_held + status.counts.sweeping > 0 && has_quorum(status) {
-            report = self.space_report().await?;
+            report = Some(self.space_report().await?);
         }
-        let held_bytes = report.as_ref().map(|it| it.base.held_bytes);
-        let open_bytes = report.map_or(0, |it| it.extension.open_bytes);
+        let held_bytes = report.as_ref().map(|it| it.held_bytes);
+        let open_bytes = report.map_or(0, |it| it.open_bytes);
         Ok(SpaceBreakdown::new(&status.counts, held_bytes).with_open_bytes(open_bytes))
     }
 
-    /// How many bytes of files can still be written with the default replication. `None` if the
-    /// leader's software is too old to report it.
+    /// How many bytes of files can still be written with the default replication. It is never
+    /// `None`.
     pub async fn writable_bytes(&self) -> Result<Option<u64>> {
-        Ok(self
-            .space_report()
-            .await?
-            .map(|report| report.base.writable_bytes))
+        Ok(Some(self.space_report().await?.writable_bytes))
     }
 
-    pub(super) async fn space_report(
-        &self,
-    ) -> Result<Option<Extended<SpaceReply, SpaceReplyExtension>>> {
-        match self.ask(Method::Space, &SpaceRequest {}).await {
-            Err(error) if error.code() == ErrorCode::NotSupported => Ok(None),
-            reply => reply.map(Some),
-        }
+    /// What the leader knows about the space beyond the status.
+    pub async fn space_report(&self) -> Result<SpaceReply> {
+        self.ask(Method::Space, &SpaceRequest {}).await
     }
 }

@@ -2,7 +2,7 @@
 //! cloned into. One that is abandoned goes with the session at the latest.
 
 use std::ops::Range;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::Arc;
 
 use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::InodeId;
@@ -13,6 +13,7 @@ use cairn_protocol::messages::operation::{CloneRange, OperationKind, OutcomeKind
 use super::FileSystem;
 use super::objects::{FILE_MODE, subject};
 use crate::error::{Error, Result};
+use crate::write::unnamed::UnnamedFile;
 use crate::write::writer::Writer;
 
 /// Ranges that are cloned in one transaction.
@@ -24,7 +25,7 @@ pub struct StagedObject {
     fs: FileSystem,
     object: ObjectLocation,
     attributes: Attributes,
-    is_published: AtomicBool,
+    file: Arc<UnnamedFile>,
 }
 
 impl FileSystem {
@@ -38,8 +39,11 @@ impl FileSystem {
         Ok(StagedObject {
             fs: self.clone(),
             object: object.clone(),
+            file: Arc::new(UnnamedFile::new(
+                &self.context,
+                outcome.attributes.inode.into(),
+            )),
             attributes: outcome.attributes,
-            is_published: AtomicBool::new(false),
         })
     }
 }
@@ -52,7 +56,9 @@ impl StagedObject {
     /// A writer for about `size` bytes. Call [`Writer::sync`] before publishing.
     pub fn writer(&self, size: u64) -> Writer {
         let (context, file) = (self.fs.context.clone(), self.attributes.clone());
-        Writer::append(context, subject(&self.object), file).with_size_hint(size)
+        Writer::append(context, subject(&self.object), file)
+            .with_size_hint(size)
+            .of_unnamed(self.file.clone())
     }
 
     /// Makes the concatenation of these ranges the content, without moving data, and syncs it.
@@ -136,23 +142,13 @@ impl StagedObject {
         let operations = first.iter().cloned().chain([put]).collect();
         let outcomes = self.fs.transaction(Vec::new(), operations).await;
         let subject = subject(&self.object);
-        match outcomes
-            .map_err(|error| error.about(subject.clone()))?
-            .pop()
-        {
+        let outcomes = outcomes.map_err(|error| error.about(subject.clone()));
+        match self.file.explain(&subject, outcomes).await?.pop() {
             Some(OutcomeKind::Inode(outcome)) => {
-                self.is_published.store(true, Ordering::Relaxed);
+                self.file.keep();
                 Ok(outcome.attributes)
             }
             _ => Err(Error::unexpected(&subject)),
-        }
-    }
-}
-
-impl Drop for StagedObject {
-    fn drop(&mut self) {
-        if !*self.is_published.get_mut() {
-            self.fs.context.release_later(self.inode());
         }
     }
 }

@@ -18,7 +18,7 @@ const ATTEMPTS_MAX: usize = 4;
 pub struct ClusterReport {
     /// See [`FileSystem::status`].
     pub status: StatusReply,
-    /// `None` without a leader, or if its software is too old to report it.
+    /// `None` without a leader.
     pub background: Option<BackgroundStatus>,
     /// The directories that are one side of a mirror.
     pub mirrors: Vec<Mirror>,
@@ -67,9 +67,6 @@ impl FileSystem {
     }
 
     /// The progress and the limits of repair, balancing and other background work.
-    ///
-    /// # Errors
-    /// `NotSupported` if the leader's software is too old to report it.
     pub async fn background_status(&self) -> Result<BackgroundStatus> {
         self.ask(Method::Background, &()).await
     }
@@ -90,13 +87,8 @@ impl FileSystem {
         };
         for _ in 0..ATTEMPTS_MAX {
             // Boxed to keep the futures of all callers small.
-            match Box::pin(self.status_pages(request.clone())).await {
-                Ok(Some(report)) => return Ok(report),
-                Ok(None) => {}
-                Err(error) if error.code() == ErrorCode::NotSupported => {
-                    return Box::pin(self.unpaged_status(&request)).await;
-                }
-                Err(error) => return Err(error),
+            if let Some(report) = Box::pin(self.status_pages(request.clone())).await? {
+                return Ok(report);
             }
         }
         let failure = Failure::new(ErrorCode::Unavailable, "the leader keeps changing");
@@ -129,17 +121,5 @@ impl FileSystem {
             background,
             mirrors,
         }))
-    }
-
-    /// For a leader whose software has no pages.
-    async fn unpaged_status(&self, request: &StatusPageRequest) -> Result<ClusterReport> {
-        let mut status: StatusReply = self.ask(Method::Status, &request.status).await?;
-        let datanodes = &mut status.datanodes;
-        match request.detail() {
-            StatusDetail::Full => {}
-            StatusDetail::Datanodes => datanodes.iter_mut().for_each(|it| it.volumes.clear()),
-            StatusDetail::Summary => datanodes.clear(),
-        }
-        Ok(status.into())
     }
 }

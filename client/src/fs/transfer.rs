@@ -7,7 +7,7 @@ use cairn_protocol::ids::InodeId;
 use tokio::time::sleep;
 
 use super::FileSystem;
-use crate::error::Result;
+use crate::error::{Result, Subject};
 use crate::rpc::inode_handles::HandleRecord;
 use crate::session::{FrozenSession, SessionRecord};
 
@@ -47,6 +47,10 @@ impl FileSystem {
     /// may still keep the session instead.
     #[doc(hidden)]
     pub async fn resume_session(&self, export: &SessionExport) -> Result<()> {
+        self.core()
+            .namenode
+            .require_floor(&Subject::Cluster)
+            .await?;
         self.core().sessions.resume(&export.session).await
     }
 
@@ -67,12 +71,5 @@ impl FileSystem {
             .handles
             .get(&self.caller(), inode.0)
             .unwrap_or_default()
-    }
-
-    /// Ends the session of a dead process, which frees its locks and delegations at once. This
-    /// client must not have a session yet.
-    #[doc(hidden)]
-    pub async fn close_orphaned_session(&self, session: u64) -> Result<()> {
-        self.core().sessions.close_orphan(session).await
     }
 }

@@ -176,7 +176,6 @@ impl Watch {
             reply = found.await.unwrap_or(reply);
         }
         self.index = match reply.known_from {
-            // Older namenodes do not tell.
             known if known > 0 && reply.lost && self.oldest => known,
             _ => reply.upto_index,
         };

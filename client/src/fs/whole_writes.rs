@@ -1,11 +1,13 @@
 //! Writes that take effect whole or not at all, and only if a condition holds (ADR 59).
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use cairn_protocol::messages::common::{Attributes, InodeKind, Location};
 use cairn_protocol::messages::operation::{
     Concat, Create, InodeOutcome, OperationKind, Precondition,
 };
-use cairn_protocol::{ErrorCode, Failure, level};
+use cairn_protocol::{ErrorCode, Failure};
 
 use super::FileSystem;
 use super::internal::Internal;
@@ -19,16 +21,10 @@ const STAGED_CHUNKS_MAX: u64 = 2048;
 
 /// A large append that is not part of its file yet. Dropping it discards the bytes.
 pub struct StagedAppend {
-    orphan: Orphan,
+    fs: FileSystem,
     target: Place,
     writer: Writer,
-}
-
-/// The unnamed file that holds the bytes.
-struct Orphan {
-    fs: FileSystem,
-    attributes: Attributes,
-    file: UnnamedFile,
+    file: Arc<UnnamedFile>,
 }
 
 impl Internal<'_> {
@@ -61,14 +57,10 @@ impl Internal<'_> {
         Ok(outcome)
     }
 
-    /// Most bytes of a [`StagedAppend`]; `None` below feature level 16, which has none.
-    pub fn staged_append_bytes_max(self) -> Option<u64> {
-        let limit = self
-            .0
-            .settings()
-            .chunk_size
-            .saturating_mul(STAGED_CHUNKS_MAX);
-        (self.0.feature_level() >= level::V0_5).then_some(limit)
+    /// Most bytes of a [`StagedAppend`].
+    pub fn staged_append_bytes_max(self) -> u64 {
+        let chunk_size = self.0.settings().chunk_size;
+        chunk_size.saturating_mul(STAGED_CHUNKS_MAX)
     }
 
     /// Starts an append of about `size` bytes to `file`, which is now at `target`.
@@ -89,16 +81,12 @@ impl Internal<'_> {
         // The conditions and the leases concern the target, and not the staged bytes.
         let mut context = fs.context.clone();
         *context.mutation_options() = Default::default();
-        let file = UnnamedFile::new(&context, attributes.inode.into());
-        let writer = Writer::append(context, subject, attributes.clone());
-        let writer = writer.with_size_hint(size).of_unnamed(file);
-        let fs = fs.clone();
+        let file = Arc::new(UnnamedFile::new(&context, attributes.inode.into()));
+        let writer = Writer::append(context, subject, attributes);
+        let writer = writer.with_size_hint(size).of_unnamed(file.clone());
         Ok(StagedAppend {
-            orphan: Orphan {
-                fs,
-                attributes,
-                file,
-            },
+            fs: fs.clone(),
+            file,
             target,
             writer,
         })
@@ -125,20 +113,13 @@ impl StagedAppend {
             let cause = staged.err().filter(|it| it.code() != ErrorCode::NotFound);
             return Err(cause.unwrap_or_else(lost));
         }
-        let sources = vec![Location::inode(self.orphan.attributes.inode.into())];
+        let sources = vec![Location::inode(self.file.inode())];
         let concat = OperationKind::Concat(Concat { target, sources });
-        let context = &self.orphan.fs.context;
-        let attached = context.change(&subject, concat).await;
-        match self.orphan.file.explain(context, &subject, attached).await {
+        let attached = self.fs.context.change(&subject, concat).await;
+        match self.file.explain(&subject, attached).await {
             // The session that held the staged file has expired.
             Err(error) if error.code() == ErrorCode::InvalidArgument => Err(lost()),
             outcome => Ok(outcome?.attributes),
         }
-    }
-}
-
-impl Drop for Orphan {
-    fn drop(&mut self) {
-        self.fs.context.release_later(self.attributes.inode.into());
     }
 }

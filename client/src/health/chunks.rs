@@ -2,13 +2,79 @@
 
 use cairn_protocol::messages::admin::{DatanodeAdminState, StatusReply};
 use cairn_protocol::messages::background::BackgroundStatus;
-use cairn_protocol::messages::reachability::is_unreachable;
 use cairn_protocol::messages::storage::StorageStatus;
 
-use super::datanodes::{datanodes_in_service, is_gone, is_missed, just_elected};
-use super::faults;
-use super::warnings::warnings;
-use super::wording::{all_chunks, all_datanodes, counted, part};
+use super::datanodes::{datanodes_in_service, may_hold_missing_data, those, volumes};
+use super::wording::{all_chunks, counted, part};
+use super::{Code, Finding};
+
+pub(super) fn findings(status: &StatusReply, background: &BackgroundStatus) -> Vec<Finding> {
+    let counts = &status.counts;
+    let mut found = vec![
+        unavailable(status, background, &way_to_data(status, background)),
+        under_replicated(status, &background.storage),
+        unplaceable(status, &background.storage),
+        misplaced(status, background),
+        cannot_leave(status),
+    ];
+
+    let count = counts.chunks_lossy;
+    let all = all_chunks(status);
+    let text = format!("DATA LOST: the ends of {count} of {all} are missing from every replica.");
+    let advice = "Run dfs fsck to list the files, and restore them from another copy.";
+    found.push(Finding::new(Code::DataLost, count, &text, advice));
+
+    // Unavailable data has no margin to speak of.
+    let margin = background.margin.as_ref();
+    if let Some(margin) = margin.filter(|_| counts.chunks_unavailable == 0) {
+        let text = "The leader cannot confirm yet that all data can be read.";
+        let count = margin.least.is_none().into();
+        found.push(Finding::new(
+            Code::MarginUnknown,
+            count,
+            text,
+            "Try again in a moment.",
+        ));
+    }
+    let count = margin.map_or(0, |it| it.chunks_at_risk);
+    let text = counted(count, "chunk is", "chunks are")
+        + " at risk from the loss of one datanode, host or rack.";
+    let advice = "Stop no datanode, and start the dead ones.";
+    found.push(Finding::new(Code::DataAtRisk, count, &text, advice));
+
+    let count = background.reports_pending;
+    let text = format!(
+        "The leader has yet to verify the replicas of {}.",
+        counted(count, "datanode", "datanodes")
+    );
+    let advice = "If this lasts, check the leader's load, and whether datanodes keep restarting.";
+    found.push(Finding::new(Code::ReportsPending, count, &text, advice));
+
+    let count = background.chunks_delayed;
+    let chunks = counted(count, "chunk", "chunks");
+    let text =
+        format!("The repair of {chunks} waits for dead datanodes to return (repair_delay_max).");
+    let advice = "Start the datanodes, or decommission them to end the wait.";
+    found.push(Finding::new(Code::RepairDelayed, count, &text, advice));
+
+    let count = counts.chunks_held_unavailable;
+    let chunks = counted(count, "chunk", "chunks");
+    let text = format!("A backup refers to {chunks} without a live replica.");
+    let advice = "Start the dead datanodes, or take a new backup.";
+    found.push(Finding::new(
+        Code::BackupDataUnavailable,
+        count,
+        &text,
+        advice,
+    ));
+
+    let count = background.chunks_lost_in_trash;
+    let chunks = counted(count, "chunk", "chunks");
+    let text = format!("Deleted files have lost data in {chunks}, and cannot be restored in full.");
+    let advice = "Run dfs fsck to list them.";
+    found.push(Finding::new(Code::DeletedDataLost, count, &text, advice));
+    found.into_iter().flatten().collect()
+}
 
 /// Describes `total` chunks, of which `stripes` are coded. Each kind has a singular and a plural phrase.
 fn by_layout(
@@ -30,138 +96,87 @@ fn by_layout(
         .join(", and ")
 }
 
-pub(super) fn unavailable(status: &StatusReply, storage: &StorageStatus) -> String {
+pub(super) fn unavailable(
+    status: &StatusReply,
+    background: &BackgroundStatus,
+    advice: &str,
+) -> Option<Finding> {
     let replicas = ["has no live replica", "have no live replica"];
     let fragments = ["has too few live fragments", "have too few live fragments"];
-    by_layout(
-        status,
-        storage,
-        (status.counts.chunks_unavailable, replicas),
-        (storage.stripes_unreadable, fragments),
+    let (count, storage) = (status.counts.chunks_unavailable, &background.storage);
+    let stripes = (storage.stripes_unreadable, fragments);
+    let text = by_layout(status, storage, (count, replicas), stripes);
+    Finding::new(
+        Code::DataUnavailable,
+        count,
+        &format!("DATA UNAVAILABLE: {text}."),
+        advice,
     )
 }
 
-fn under_replicated(status: &StatusReply, storage: &StorageStatus) -> String {
+/// Calls unavailable data damaged only if no absent datanode or volume can hold it.
+fn way_to_data(status: &StatusReply, background: &BackgroundStatus) -> String {
+    let (failed, _) = volumes(status, |it| it.failed);
+    match those(status, may_hold_missing_data) {
+        _ if failed > 0 => {
+            "Start the dead datanodes, restore the failed volumes, and restart their datanodes.".to_owned()
+        }
+        (0, _) if background.reports_pending > 0 || background.is_scanning => {
+            "Wait: the leader is still checking what the datanodes hold.".to_owned()
+        }
+        (0, _) => "No dead datanode holds a replica, so the data is damaged. The cluster salvages what is intact, \
+                   and dfs fsck lists the lost files: restore or delete them, also in snapshots."
+            .to_owned(),
+        (count, names) => format!(
+            "Start the {} that may have replicas: {names}. Run dfs fsck to list the files.",
+            counted(count, "dead datanode", "dead datanodes")
+        ),
+    }
+}
+
+fn under_replicated(status: &StatusReply, storage: &StorageStatus) -> Option<Finding> {
     let replicas = [
         "has fewer replicas than it should",
         "have fewer replicas than they should",
     ];
     let fragments = ["lacks fragments", "lack fragments"];
-    by_layout(
-        status,
-        storage,
-        (status.counts.chunks_under_replicated, replicas),
-        (storage.stripes_degraded, fragments),
-    )
+    let count = status.counts.chunks_under_replicated;
+    let stripes = (storage.stripes_degraded, fragments);
+    let text = by_layout(status, storage, (count, replicas), stripes) + ".";
+    let advice = match status.counts.copies_running {
+        _ if status.paused => "Nothing is repaired until you run dfs admin resume.",
+        0 => "The repair starts by itself when it can.",
+        _ => "The repair is running.",
+    };
+    Finding::new(Code::UnderReplicated, count, &text, advice)
 }
 
-pub(super) fn lost(status: &StatusReply, background: Option<&BackgroundStatus>) -> Option<String> {
-    let storage = &background.map(|it| it.storage).unwrap_or_default();
+/// What copying does not mend.
+fn unplaceable(status: &StatusReply, storage: &StorageStatus) -> Option<Finding> {
     let counts = &status.counts;
-    if just_elected(status) {
-        return None;
-    }
-    if counts.chunks_unavailable > 0 {
-        let damaged = "the cluster salvages what is intact, and `dfs fsck` lists the lost files; \
-            restore or delete them, also in snapshots";
-        // A datanode whose replicas were replaced still has them on its disks.
-        let dead = status
-            .datanodes
-            .iter()
-            .filter(|one| is_gone(one) || is_missed(one));
-        let is_checking = background.is_some_and(|it| it.reports_pending > 0 || it.is_scanning);
-        let way_out = match dead.count() {
-            _ if faults::failed_volumes(status).is_some() => {
-                "; start the dead datanodes, restore the volumes that are out of service, and restart their datanodes".to_owned()
-            }
-            0 if is_checking => "; the leader is still checking what the datanodes hold".to_owned(),
-            0 => format!("; no dead datanode holds one, so the data is damaged: {damaged}"),
-            dead => format!(
-                "; start the {} replicas. `dfs fsck` lists the files",
-                counted(dead, "dead datanode that may have", "dead datanodes that may have")
-            ),
-        };
-        return Some(format!(
-            "DATA UNAVAILABLE: {}{way_out}.",
-            unavailable(status, storage)
-        ));
-    }
-    if counts.chunks_lossy > 0 {
-        return Some(format!(
-            "DATA LOST: the ends of {} of {} are missing from every replica; dfs fsck lists the files.",
-            counts.chunks_lossy,
-            all_chunks(status)
-        ));
-    }
-    let datanodes = &status.datanodes;
-    if !datanodes.iter().any(|datanode| datanode.alive) {
-        return Some("No datanode is alive: files can be neither written nor read.".to_owned());
-    }
-    let all_late = datanodes.iter().all(|one| !one.alive || one.late);
-    all_late.then(|| {
-        "All datanodes have missed their heartbeats: files can be neither written nor read."
-            .to_owned()
-    })
+    let (what, remedy) = match storage.stripes_degraded {
+        0 => ("replica", "lower the replication (dfs setrep)"),
+        stripes if stripes >= counts.chunks_under_replicated => ("fragment", "free space"),
+        _ => (
+            "replica or fragment",
+            "lower the replication (dfs setrep) of files that are not erasure-coded",
+        ),
+    };
+    let count = counts
+        .chunks_unplaceable
+        .min(counts.chunks_under_replicated);
+    let text = format!(
+        "For {count} of them no datanode can take another {what}, with {} in service.",
+        datanodes_in_service(status)
+    );
+    let advice = match those(status, may_hold_missing_data) {
+        (0, _) => format!("Add datanodes, or {remedy}."),
+        (_, names) => format!("Start {names}, add datanodes, or {remedy}."),
+    };
+    Finding::new(Code::Unplaceable, count, &text, &advice)
 }
 
-/// `opening` states the margin, if the leader reports one.
-pub(super) fn incomplete(
-    status: &StatusReply,
-    storage: &StorageStatus,
-    opening: Option<String>,
-) -> Option<String> {
-    let counts = &status.counts;
-    if just_elected(status) {
-        return Some(
-            "The leader has just been elected and is waiting for datanodes to report; try again in a moment."
-                .to_owned(),
-        );
-    }
-    if counts.chunks_under_replicated > 0 {
-        // What is only on datanodes that have just fallen silent may not be readable.
-        let late = status
-            .datanodes
-            .iter()
-            .filter(|one| one.late && one.alive)
-            .count();
-        let readable = match late {
-            0 => opening.unwrap_or_else(|| "All data can be read; ".to_owned()),
-            late => {
-                opening.unwrap_or_default()
-                    + &part(late, &all_datanodes(status), "has", "have")
-                    + " missed heartbeats; "
-            }
-        };
-        return Some(format!(
-            "{readable}{}.{}{}",
-            under_replicated(status, storage),
-            unplaceable(status, storage),
-            warnings(status)
-        ));
-    }
-    let missed = status
-        .datanodes
-        .iter()
-        .filter(|node| is_missed(node) && !is_unreachable(node))
-        .count();
-    (missed > 0).then(|| {
-        format!(
-            "{}No chunk is known to lack a replica, but {}.{}",
-            opening.unwrap_or_default(),
-            part(
-                missed,
-                &all_datanodes(status),
-                "holds replicas and has missed its heartbeats",
-                "hold replicas and have missed their heartbeats",
-            ),
-            warnings(status)
-        )
-    })
-}
-
-pub(super) fn misplaced(status: &StatusReply, background: &BackgroundStatus) -> Option<String> {
-    let count = background.chunks_misplaced;
-    let storage = &background.storage;
+fn misplaced(status: &StatusReply, background: &BackgroundStatus) -> Option<Finding> {
     let replicas = [
         "is misplaced, with replicas in too few racks or hosts",
         "are misplaced, with replicas in too few racks or hosts",
@@ -170,77 +185,48 @@ pub(super) fn misplaced(status: &StatusReply, background: &BackgroundStatus) -> 
         "is misplaced, with too many fragments on one datanode, host or rack",
         "are misplaced, with too many fragments on one datanode, host or rack",
     ];
-    (count > 0).then(|| {
-        by_layout(
-            status,
-            storage,
-            (count, replicas),
-            (storage.stripes_misplaced, fragments),
-        ) + "."
-    })
+    let (count, storage) = (background.chunks_misplaced, &background.storage);
+    let stripes = (storage.stripes_misplaced, fragments);
+    let text = by_layout(status, storage, (count, replicas), stripes) + ".";
+    let advice = "The data moves by itself if enough datanodes, hosts and racks have space.";
+    Finding::new(Code::Misplaced, count, &text, advice)
 }
 
-pub(super) fn delayed(background: &BackgroundStatus) -> Option<String> {
-    (background.chunks_delayed > 0).then(|| {
-        let chunks = counted(background.chunks_delayed, "chunk", "chunks");
-        format!("The repair of {chunks} waits for dead datanodes to return (repair_delay_max).")
-    })
-}
-
-/// Why datanodes that are being decommissioned do not get done with it, and the ways out; `None` if
-/// nothing holds them up.
-pub fn cannot_leave(status: &StatusReply) -> Option<String> {
-    let datanodes = status.datanodes.iter();
-    let leaving = datanodes.filter(|one| one.state() == DatanodeAdminState::Decommissioning);
-    let leaving: Vec<String> = leaving
-        .filter(|one| one.replica_count > 0)
-        .map(|one| one.address.datanode.to_string())
-        .collect();
-    let (staying, lost) = (
+/// Why datanodes that are being decommissioned do not get done with it; `None` if nothing holds
+/// them up.
+pub fn cannot_leave(status: &StatusReply) -> Option<Finding> {
+    let leaving = status
+        .datanodes
+        .iter()
+        .filter(|it| it.state() == DatanodeAdminState::Decommissioning && it.replica_count > 0);
+    let leaving = Vec::from_iter(leaving.map(|it| it.address.datanode.to_string()));
+    let names = leaving.join(", ");
+    let (text, advice) = match (
         status.counts.chunks_staying,
         status.counts.chunks_unavailable,
-    );
-    if leaving.is_empty() || (staying == 0 && lost == 0) {
-        return None;
-    }
-    if staying == 0 {
-        return Some(format!(
-            "Datanode {} cannot be decommissioned while it holds unavailable data (dfs fsck lists the files).",
-            leaving.join(", ")
-        ));
-    }
-    Some(format!(
-        "Datanode {} cannot be decommissioned yet: for {staying} of {} no datanode can take another replica, with {} in service; start or add datanodes, \
-         lower the replication (dfs setrep) or narrow any erasure code (dfs storage set), or cancel (dfs datanode recommission {}).",
-        leaving.join(", "),
-        all_chunks(status),
-        datanodes_in_service(status),
-        leaving.join(" ")
-    ))
-}
-
-/// What copying does not mend, with a space before it; empty if there is nothing of that kind.
-fn unplaceable(status: &StatusReply, storage: &StorageStatus) -> String {
-    let count = status.counts.chunks_unplaceable;
-    if count == 0 {
-        return String::new();
-    }
-    let missed = status.datanodes.iter().any(is_missed);
-    let start = if missed {
-        "start the missing ones, "
-    } else {
-        ""
-    };
-    let (what, remedy) = match storage.stripes_degraded {
-        0 => ("replica", "lower the replication (dfs setrep)"),
-        stripes if stripes >= status.counts.chunks_under_replicated => ("fragment", "free space"),
-        _ => (
-            "replica or fragment",
-            "lower the replication (dfs setrep) of files that are not erasure-coded",
+    ) {
+        (0, 0) => return None,
+        (0, _) => (
+            format!("Datanode {names} cannot be decommissioned while it holds unavailable data."),
+            "Run dfs fsck to list the files.".to_owned(),
+        ),
+        (staying, _) => (
+            format!(
+                "Datanode {names} cannot be decommissioned yet: for {staying} of {} no datanode can take another replica, with {} in service.",
+                all_chunks(status),
+                datanodes_in_service(status)
+            ),
+            format!(
+                "Start or add datanodes, lower the replication (dfs setrep), narrow any erasure code (dfs storage set), \
+                 or cancel (dfs datanode recommission {}).",
+                leaving.join(" ")
+            ),
         ),
     };
-    format!(
-        " For {count} of them no datanode can take another {what}, with {} in service: {start}add datanodes, or {remedy}.",
-        datanodes_in_service(status)
+    Finding::new(
+        Code::DecommissionBlocked,
+        leaving.len() as u64,
+        &text,
+        &advice,
     )
 }

@@ -1,196 +1,148 @@
-//! Summarises the cluster's status in a sentence, which `dfs status`, the console and scripts all
-//! show first.
+//! Judges a cluster's status. `dfs status`, its JSON, the console, the metrics and the alerts all
+//! render the resulting list of findings.
 
 mod chunks;
 mod datanodes;
-mod faults;
-mod margin;
+mod finding;
 mod namenodes;
-mod progress;
-mod warnings;
+mod operations;
 mod wording;
 
-use cairn_protocol::messages::admin::{DatanodeStatus, StatusReply};
+use cairn_protocol::messages::admin::StatusReply;
 use cairn_protocol::messages::background::BackgroundStatus;
 use cairn_protocol::messages::margin::MarginStatus;
 
 pub use self::chunks::cannot_leave;
 pub use self::datanodes::{
-    cannot_write, datanodes_in_service, is_almost_full, is_awaited, is_full, is_gone,
+    cannot_write, datanodes_in_service, is_almost_full, is_awaited, is_full,
 };
+pub use self::finding::{Finding, FindingCode, Severity};
 pub use self::namenodes::has_quorum;
 pub use self::wording::counted;
 
-use self::chunks::{delayed, incomplete, lost, misplaced, unavailable};
-use self::namenodes::{no_quorum, no_room, time_is_ahead};
-use self::warnings::{warnings, warnings_when_complete};
+use self::FindingCode as Code;
 
-/// The cluster's health.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Safety {
-    /// Every chunk is known to have all its replicas, and every node answers.
-    Safe,
-    /// Everything can be read and changed, as far as is known; something is missing, under way, or
-    /// not known yet.
-    Warned,
-    /// Something cannot be read or changed, or is lost.
-    Bad,
-}
-
-/// A judgement and the sentence that gives its reason.
+/// A cluster's health.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Verdict {
-    /// The cluster's health.
-    pub safety: Safety,
-    /// Every chunk is known to have all its replicas; namenodes may be missing.
-    pub all_replicas: bool,
-    /// For people: a sentence, or a few.
-    pub text: String,
+pub struct Health {
+    /// The most serious ones come first. No code appears twice.
+    pub findings: Vec<Finding>,
+    /// Says what the data survives, unless a finding puts that in doubt.
+    pub margin: Option<String>,
+    is_complete: bool,
 }
 
-/// Judges the leader's status report, the most serious condition first.
-///
-/// The status does not count misplaced chunks: prefer [`verdict_with_background`].
-pub fn verdict(status: &StatusReply) -> Verdict {
-    verdict_with_background(status, None)
-}
+impl Health {
+    /// Judges the leader's report, or what the namenodes know without a leader.
+    pub fn of(status: &StatusReply, background: Option<&BackgroundStatus>) -> Self {
+        let unknown = BackgroundStatus::default();
+        let background = background.unwrap_or(&unknown);
+        let mut findings = namenodes::findings(status);
+        findings.extend(operations::findings(status, background));
+        if has_quorum(status) {
+            findings.extend(datanodes::faults(status, background));
+            // Advice to give up data or datanodes would be dangerous while the metadata is in doubt.
+            let is_halted = findings
+                .iter()
+                .any(|it| matches!(it.code, Code::MetadataOutOfDate | Code::InRecovery));
+            if let Some(finding) = datanodes::new_leader(status) {
+                findings.push(finding);
+            } else if is_halted {
+                let advice = "Delete nothing until the metadata is in order.";
+                findings.extend(chunks::unavailable(status, background, advice));
+            } else {
+                findings.extend(datanodes::absences(status));
+                findings.extend(chunks::findings(status, background));
+            }
+        }
+        findings.sort_by_key(|it| it.code);
 
-/// Like [`verdict`], and also judges misplaced chunks and delayed repairs.
-pub fn verdict_with_background(
-    status: &StatusReply,
-    background: Option<&BackgroundStatus>,
-) -> Verdict {
-    let mut verdict = data_verdict(status, background);
-    if let Some((safety, text)) = faults::overriding(status) {
-        verdict.safety = verdict.safety.max(safety);
-        let storage = background.map(|it| it.storage).unwrap_or_default();
-        verdict.text = match status.counts.chunks_unavailable {
-            _ if !has_quorum(status) => format!("{} {text}", verdict.text),
-            0 => text,
-            _ => format!("{text} {}.", unavailable(status, &storage)),
+        let has = |which: fn(Code) -> bool| findings.iter().any(|it| which(it.code));
+        let is_in_doubt = has(|code| {
+            code <= Code::NoDatanode
+                || matches!(
+                    code,
+                    Code::MostProbesFail
+                        | Code::NewLeader
+                        | Code::MarginUnknown
+                        | Code::ReportsPending
+                )
+        });
+        let is_missed = status.datanodes.iter().any(datanodes::is_missed);
+        let is_degraded = is_missed
+            || has(|code| {
+                matches!(
+                    code,
+                    Code::DataAtRisk | Code::UnderReplicated | Code::Misplaced
+                )
+            });
+        let margin = match (is_degraded, &background.margin) {
+            _ if is_in_doubt => None,
+            (true, None) if is_missed => None,
+            (true, margin) => Some(margin_when_degraded(margin.as_ref())),
+            (false, margin) => Some(margin_when_complete(margin.as_ref())),
         };
+        Self {
+            findings,
+            margin,
+            is_complete: !is_in_doubt && !is_degraded,
+        }
     }
-    let stalls = background
-        .into_iter()
-        .flat_map(|it| progress::faults(status, it));
-    for (safety, text) in faults::additional(status).into_iter().chain(stalls) {
-        verdict.safety = verdict.safety.max(safety);
-        verdict.text = format!("{} {text}", verdict.text);
+
+    /// The health of a cluster that gave no status.
+    pub fn without_answer(cause: &str) -> Self {
+        let text = format!("The cluster does not answer: {cause}");
+        let advice = "Start the namenodes: a majority of them is needed.";
+        Self {
+            findings: Vec::from_iter(Finding::new(Code::NoAnswer, 1, &text, advice)),
+            margin: None,
+            is_complete: false,
+        }
     }
-    if let Some(count @ 1..) = background.map(|it| it.chunks_lost_in_trash) {
-        verdict.safety = verdict.safety.max(Safety::Warned);
-        verdict.text += &format!(
-            " Deleted files have lost data in {}, and cannot be restored in full; dfs fsck lists them.",
-            counted(count, "chunk", "chunks")
-        );
+
+    /// The severity of the worst finding.
+    pub fn severity(&self) -> Severity {
+        let worst = self.findings.first();
+        worst.map_or(Severity::Notice, |it| it.severity)
     }
-    if let Some(count @ 1..) = background.map(|it| it.shortened_count) {
-        verdict.text += &format!(
-            " In the last week a power loss shortened {} with unsynced appends (see dfs fsck).",
-            counted(count, "file", "files")
-        );
+
+    /// Whether every chunk is known to have all its replicas in the right places, and everything can
+    /// be read and changed.
+    pub fn is_safe(&self) -> bool {
+        self.is_complete && self.severity() != Severity::Error
     }
-    if let Some(background) = background.filter(|it| it.snapshots_refused > 0) {
-        verdict.safety = verdict.safety.max(Safety::Warned);
-        verdict.text += &format!(
-            " The leader cannot take {} ({}).",
-            counted(
-                background.snapshots_refused,
-                "scheduled snapshot",
-                "scheduled snapshots"
-            ),
-            background.snapshot_refusal
-        );
+
+    /// One line: the errors, what the data survives, and the other findings.
+    pub fn summary(&self) -> String {
+        let errors = self
+            .findings
+            .partition_point(|it| it.severity == Severity::Error);
+        let mut sentences = Vec::from_iter(self.findings.iter().map(|it| it.text.as_str()));
+        if let Some(margin) = &self.margin {
+            sentences.insert(errors, margin);
+        }
+        sentences.join(" ")
     }
-    if status.time_ahead_ms > 0 {
-        verdict.safety = verdict.safety.max(Safety::Warned);
-        verdict.text = format!("{} {}", verdict.text, time_is_ahead(status));
-    }
-    verdict
 }
 
-fn data_verdict(status: &StatusReply, background: Option<&BackgroundStatus>) -> Verdict {
-    let judged = |safety, text: String| Verdict {
-        safety,
-        all_replicas: false,
-        text,
-    };
-    if let Some(text) = no_quorum(status) {
-        return judged(Safety::Bad, text);
-    }
-    let storage = background.map(|it| it.storage).unwrap_or_default();
-    if let Some(text) = lost(status, background) {
-        let is_heard = |one: &DatanodeStatus| one.alive && !one.late;
-        // One damaged file must not hide what else is to be done.
-        let stops = cannot_write(status).filter(|_| status.datanodes.iter().any(is_heard));
-        let all = [Some(text), stops, cannot_leave(status)];
-        let text = Vec::from_iter(all.into_iter().flatten()).join(" ");
-        return judged(Safety::Bad, text);
-    }
-    if let Some(text) = no_room(status) {
-        return judged(Safety::Bad, text);
-    }
-    let misplaced = background.and_then(|it| misplaced(status, it));
-    let margin = background.and_then(|it| it.margin.as_ref());
-    let opening = margin.map(margin::when_degraded);
-    let mut verdict = match (incomplete(status, &storage, opening.clone()), misplaced) {
-        (Some(text), misplaced) => {
-            let all = [Some(text), background.and_then(delayed), misplaced];
-            judged(
-                Safety::Warned,
-                Vec::from_iter(all.into_iter().flatten()).join(" "),
-            )
+fn margin_when_complete(margin: Option<&MarginStatus>) -> String {
+    let complete = "All data is safe: every chunk has all its replicas";
+    match margin.and_then(|it| it.least) {
+        None => format!("{complete}."),
+        Some(least) if least.datanodes == 0 => {
+            format!("{complete}, but data with replication 1 survives no loss.")
         }
-        (None, Some(misplaced)) => Verdict {
-            safety: Safety::Warned,
-            all_replicas: true,
-            text: format!(
-                "{}{misplaced}{}",
-                opening.as_deref().unwrap_or("All data can be read; "),
-                warnings(status)
-            ),
-        },
-        (None, None) if background.is_some_and(|it| it.reports_pending > 0) => {
-            let text =
-                "No replica is known to be missing, but some datanodes have yet to report theirs.";
-            judged(Safety::Warned, format!("{text}{}", warnings(status)))
-        }
-        (None, None) if background.is_some_and(|it| progress::most_fail_probes(status, it)) => {
-            let text = "No replica is known to be missing, but the data may be out of reach.";
-            judged(Safety::Warned, format!("{text}{}", warnings(status)))
-        }
-        (None, None) if margin.is_some_and(|it| it.least.is_none() || it.chunks_at_risk > 0) => {
-            let text = opening.unwrap_or_default();
-            judged(
-                Safety::Warned,
-                format!("{}{}", text.trim_end(), warnings(status)),
-            )
-        }
-        (None, None) => complete(status, margin),
-    };
-    if let Some(text) = cannot_write(status) {
-        verdict.safety = Safety::Bad;
-        verdict.text = format!("{text} {}", verdict.text);
+        Some(least) => format!("All data is safe: it survives {least}."),
     }
-    if let Some(text) = cannot_leave(status) {
-        verdict.safety = verdict.safety.max(Safety::Warned);
-        verdict.text = format!("{} {text}", verdict.text);
-    }
-    verdict
 }
 
-/// Nothing is known to be missing.
-fn complete(status: &StatusReply, margin: Option<&MarginStatus>) -> Verdict {
-    let safe = margin::when_complete(margin);
-    let warnings = warnings_when_complete(status);
-    let safety = match warnings.as_str() {
-        "" => Safety::Safe,
-        _ => Safety::Warned,
-    };
-    Verdict {
-        safety,
-        all_replicas: true,
-        text: format!("{safe}{warnings}"),
+fn margin_when_degraded(margin: Option<&MarginStatus>) -> String {
+    match margin.and_then(|it| it.least) {
+        None => "All data can be read.".to_owned(),
+        Some(least) if least.datanodes == 0 => {
+            "All data can be read, but some may not survive one more loss.".to_owned()
+        }
+        Some(least) => format!("All data can be read, and survives {least}."),
     }
 }
 

@@ -29,3 +29,14 @@ pub(super) fn all_chunks(status: &StatusReply) -> String {
 pub(super) fn all_datanodes(status: &StatusReply) -> String {
     counted(status.datanodes.len(), "datanode", "datanodes")
 }
+
+/// Names the first few items, and counts the rest.
+pub(super) fn list(items: impl IntoIterator<Item = impl Display>, separator: &str) -> String {
+    const NAMED_MAX: usize = 3;
+    let mut items = items.into_iter();
+    let named = Vec::from_iter(items.by_ref().take(NAMED_MAX).map(|it| it.to_string()));
+    match items.count() {
+        0 => named.join(separator),
+        more => format!("{} (and {more} more)", named.join(separator)),
+    }
+}

@@ -76,12 +76,6 @@ impl OpenFile {
         self.inner().reader.seed(location.0);
     }
 
-    /// Whether reads have seen extents that are worth rewriting. Sends no request.
-    #[doc(hidden)]
-    pub fn is_fragmented(&self) -> bool {
-        self.inner().reader.is_fragmented()
-    }
-
     /// Like [`OpenFile::read`], by a short-circuit read that sends no message. Blocks for the disk,
     /// and needs a runtime. After `None`, use [`OpenFile::read`].
     #[doc(hidden)]

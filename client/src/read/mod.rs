@@ -15,7 +15,6 @@
 pub(crate) mod ahead;
 pub(crate) mod checksum;
 pub(crate) mod extents;
-pub(crate) mod fragments;
 pub(crate) mod local;
 pub(crate) mod ranges;
 pub(crate) mod reader;

@@ -1,6 +1,6 @@
 //! Reads many pieces of extents with one request per chunk, and verifies every byte.
 //!
-//! If such a request fails at every replica, or the datanodes are too old for it, its pieces are
+//! If such a request fails at every replica, its pieces are
 //! read one by one.
 
 use std::collections::BTreeMap;
@@ -137,10 +137,9 @@ async fn read_batch(
     }
     let members = || batch.iter().map(|&index| &pieces[index]);
     let kind = replica::kind_of(members().map(ExtentRange::len).sum());
-    let mut replicas = core
+    let replicas = core
         .selector
         .order(&core.datanodes, &first.extent.replicas, kind, 0);
-    replicas.retain(|replica| core.selector.supports_ranges(replica.datanode));
     if replicas.is_empty() {
         return Vec::new();
     }
@@ -176,11 +175,7 @@ impl ReplicaRequest for ReadRanges {
         kind: ReadKind,
     ) -> Result<Bytes, Failure> {
         let called = replica::call(core, datanode, kind, Method::ReadRanges, self).await;
-        let (header, payload) = called.inspect_err(|failure| {
-            if failure.code == ErrorCode::NotSupported {
-                core.selector.note_ranges_unsupported(datanode.datanode);
-            }
-        })?;
+        let (header, payload) = called?;
         verify(self, &header, &payload)?;
         Ok(payload)
     }

@@ -10,13 +10,12 @@ use cairn_protocol::ids::InodeId;
 use cairn_protocol::limits::READ_RANGES_MAX;
 use cairn_protocol::messages::common::{Attributes, InodeKind};
 use cairn_protocol::messages::query::LocatedExtents;
-use cairn_protocol::{ErrorCode, Failure, level};
+use cairn_protocol::{ErrorCode, Failure};
 use futures::FutureExt;
 use futures::future::{BoxFuture, WeakShared};
 use tokio::task::coop::consume_budget;
 
 use super::extents::{ExtentPage, PAGE_EXTENTS, PAGE_EXTENTS_MAX, PageExtent, Piece};
-use super::fragments::is_fragmented;
 use super::ranges::{self, ExtentRange, REQUESTS_MAX};
 use super::replica::{self, READ_BYTES};
 use super::sequential::ReadStream;
@@ -99,8 +98,6 @@ struct Pages {
     others: VecDeque<Arc<ExtentPage>>,
     /// Grows whenever all is forgotten: what was asked before that is not kept.
     generation: u64,
-    /// Whether any page so far was fragmented, even one that has been forgotten.
-    is_fragmented: bool,
     /// The fetch of a large page that is in flight. Any task that waits for it drives it.
     next: Option<WeakShared<BoxFuture<'static, Result<Arc<ExtentPage>>>>>,
 }
@@ -108,7 +105,6 @@ struct Pages {
 impl Pages {
     fn new(page: ExtentPage) -> Self {
         Self {
-            is_fragmented: is_fragmented(&page),
             latest: Arc::new(page),
             others: VecDeque::new(),
             generation: 0,
@@ -141,7 +137,6 @@ impl Pages {
     }
 
     fn keep(&mut self, page: Arc<ExtentPage>) {
-        self.is_fragmented = self.is_fragmented || is_fragmented(&page);
         let before = std::mem::replace(&mut self.latest, page);
         let latest = &self.latest;
         self.others.push_front(before);
@@ -225,11 +220,6 @@ impl Reader {
                 expected: None,
             }),
         }
-    }
-
-    /// Whether the extents that reads have seen so far are worth defragmenting.
-    pub(crate) fn is_fragmented(&self) -> bool {
-        lock(&self.inner.pages).is_fragmented
     }
 
     /// Whether no extents were ever fetched or invalidated.
@@ -541,7 +531,7 @@ impl Reader {
         let core = self.inner.fs.core();
         let patience = core.config.timeouts.patience / RETURN_PATIENCE_DIVISOR;
         let mut backoff = Backoff::new(&core.namenode.randomness, patience);
-        let mut may_be_shortened = core.namenode.feature_level() >= level::V0_5;
+        let mut may_be_shortened = true;
         loop {
             let page = self.fetch(offset).await?;
             let version = page.attributes.version;

@@ -250,8 +250,8 @@ impl<'a, R: ReplicaRequest> HedgedRead<'a, R> {
             "replica read failed"
         );
         self.core.datanodes.avoid(&datanode.address, failure.code);
-        // An expired token or an unknown method says nothing about the replica.
-        if !matches!(failure.code, ErrorCode::BadToken | ErrorCode::NotSupported) {
+        // An expired token says nothing about the replica.
+        if failure.code != ErrorCode::BadToken {
             self.failed.push(FailedReplica {
                 chunk,
                 datanode: datanode.datanode,

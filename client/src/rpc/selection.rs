@@ -14,7 +14,6 @@ use cairn_protocol::limits::STRETCH_BYTES;
 use cairn_protocol::messages::common::DatanodeAddress;
 use cairn_protocol::messages::query::{ChunkLocation, rendezvous_weight};
 use cairn_protocol::rpc::is_own_address;
-use tokio::time::Instant;
 
 use super::latencies::Latencies;
 use crate::mutex::lock;
@@ -22,9 +21,6 @@ use crate::rpc::datanodes::{Datanodes, ReadKind};
 
 /// Requests in flight at one datanode before the next replica takes its turn.
 const SPILL_REQUESTS: usize = 16;
-
-/// How long a datanode that does not know `ReadRanges` is spared it. It may be upgraded meanwhile.
-const UNSUPPORTED_FOR: Duration = Duration::from_secs(60);
 
 /// The replicas of a chunk: the preferred ones, then the doubtful ones, then the bad ones.
 #[derive(Debug)]
@@ -66,8 +62,6 @@ impl ReplicaSet {
 pub(crate) struct ReplicaSelector {
     /// Has no entry for an idle datanode.
     in_flight: Mutex<BTreeMap<u64, usize>>,
-    /// Until when a datanode is assumed not to know `ReadRanges`.
-    without_ranges: Mutex<BTreeMap<u64, Instant>>,
     latencies: Latencies,
 }
 
@@ -158,16 +152,6 @@ impl ReplicaSelector {
             selector: self,
             datanode,
         }
-    }
-
-    pub(crate) fn supports_ranges(&self, datanode: u64) -> bool {
-        let mut unsupported = lock(&self.without_ranges);
-        unsupported.retain(|_, until| Instant::now() < *until);
-        !unsupported.contains_key(&datanode)
-    }
-
-    pub(crate) fn note_ranges_unsupported(&self, datanode: u64) {
-        lock(&self.without_ranges).insert(datanode, Instant::now() + UNSUPPORTED_FOR);
     }
 }
 

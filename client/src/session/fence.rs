@@ -73,6 +73,7 @@ pub(crate) fn changed_files(operation: &OperationKind) -> Vec<&Location> {
         | OperationKind::RemoveXattr(_)
         | OperationKind::AllocateChunk(_)
         | OperationKind::RestoreTrash(_)
+        | OperationKind::SetProperties(_)
         | OperationKind::SetQuota(_)
         | OperationKind::PurgeTrash(_)
         | OperationKind::SetTrashExempt(_)

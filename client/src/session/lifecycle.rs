@@ -4,8 +4,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use cairn_protocol::extension::Extended;
-use cairn_protocol::messages::clients::OpenSessionRequestExtension;
 use cairn_protocol::messages::operation::{CloseSession, OperationKind};
 use cairn_protocol::messages::session::{
     KeepAliveReply, MutateRequest, OpenSessionReply, OpenSessionRequest,
@@ -144,15 +142,15 @@ impl Sessions {
             client_name: self.client_name.clone(),
             nonce: self.namenode.randomness.nonce().to_vec(),
             resumes: self.current().is_some(),
+            description: Some(lock(&self.report.description).clone()),
         };
-        let mut request = Extended::new(request, OpenSessionRequestExtension::default());
-        request.extension.description = Some(lock(&self.report.description).clone());
         let asked_at = Moment::now();
         let reply: OpenSessionReply = self
             .namenode
             .call(Method::OpenSession, &request, patience)
             .await
             .map_err(|error| error.into_error(subject, patience))?;
+        self.namenode.require_floor(subject).await?;
         // A retry with the same nonce finds the same session, whose life may have begun with the
         // first attempt.
         let ttl = Duration::from_millis(reply.ttl_ms.max(1));
@@ -195,7 +193,7 @@ impl Sessions {
                     handles: Vec::new(),
                     ..MutateRequest::default()
                 };
-                match self.send(&super::mutation::extend(request, None)).await {
+                match self.send(&request).await {
                     // It had ended by itself, or an answer was lost.
                     Err(error) if !is_expired(&error) => {
                         Err(self.definite(&Subject::Cluster, error))

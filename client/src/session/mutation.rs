@@ -6,10 +6,9 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use cairn_protocol::extension::Extended;
 use cairn_protocol::messages::common::{Caller, Location};
 use cairn_protocol::messages::expiry::ExpiryChange;
-use cairn_protocol::messages::journal::{JournalBatch, MutateRequestExtension};
+use cairn_protocol::messages::journal::JournalBatch;
 use cairn_protocol::messages::load::{is_throttled, may_be_throttled};
 use cairn_protocol::messages::operation::{
     Commit, CommitExtent, IfExists, InodeOutcome, OperationKind, OutcomeKind, Precondition,
@@ -31,32 +30,23 @@ use crate::rpc::namenode::{CallError, turns};
 /// How often a throttled mutation looks at how many others have passed it.
 const PASSED_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
-type Request = Extended<MutateRequest, MutateRequestExtension>;
-
-pub(super) fn extend(base: MutateRequest, journal: Option<&JournalBatch>) -> Request {
-    let mut request = Request::new(base, MutateRequestExtension::default());
-    request.extension.journal = journal.cloned();
-    request.extension.charged_uid = turns::charged_uid();
-    request
-}
-
 /// A mutation whose outcome is unknown. While this is kept, it can be resent under its sequence
 /// number.
 #[derive(Debug)]
 pub(crate) struct Unanswered {
-    request: Request,
+    request: MutateRequest,
     ticket: Ticket,
 }
 
 impl Unanswered {
     /// In which session it was sent.
     pub(crate) fn session(&self) -> u64 {
-        self.request.base.session
+        self.request.session
     }
 
     /// The extents that it commits.
     pub(crate) fn extents(&self) -> &[CommitExtent] {
-        let operation = self.request.base.operation.as_ref();
+        let operation = self.request.operation.as_ref();
         match operation.and_then(|operation| operation.kind.as_ref()) {
             Some(OperationKind::Commit(commit)) => &commit.extents,
             _ => &[],
@@ -253,14 +243,15 @@ impl Sessions {
                 origins: options.origins.clone(),
                 respects_leases: options.respects_leases,
                 never_recalls: options.never_recalls,
+                journal: options.journal.as_deref().cloned(),
+                charged_uid: turns::charged_uid(),
+                expiry: options.expiry.clone(),
             };
-            let mut request = extend(request, options.journal.as_deref());
-            request.extension.expiry.clone_from(&options.expiry);
             let (ticket, error) = match self.send_in_turn(&request, ticket).await {
-                Some((_, Ok(outcome))) => return Ok((request.base.session, outcome)),
+                Some((_, Ok(outcome))) => return Ok((request.session, outcome)),
                 Some((ticket, Err(error))) => (ticket, error),
                 None => {
-                    operation = request.base.operation;
+                    operation = request.operation;
                     continue;
                 }
             };
@@ -281,7 +272,7 @@ impl Sessions {
                 return Err(self.definite(subject, error).into());
             }
             // Nothing happened, and nothing will in that session.
-            operation = request.base.operation;
+            operation = request.operation;
         }
         Err(self.no_session(subject).into())
     }
@@ -291,7 +282,7 @@ impl Sessions {
     /// ticket, under which nothing has happened, and returns `None`.
     async fn send_in_turn(
         &self,
-        request: &Request,
+        request: &MutateRequest,
         ticket: Ticket,
     ) -> Option<(Ticket, std::result::Result<OutcomeKind, CallError>)> {
         let passed_max = self.turns_taken.load(Ordering::SeqCst) + MUTATIONS_MAX as u64;
@@ -344,7 +335,7 @@ impl Sessions {
 
     pub(super) async fn send(
         &self,
-        request: &Request,
+        request: &MutateRequest,
     ) -> std::result::Result<OutcomeKind, CallError> {
         let namenode = &self.namenode;
         let patience = namenode.timeouts().patience;
@@ -357,7 +348,7 @@ impl Sessions {
             .as_mut()
             .ok()
             .and_then(|it| it.outcome.as_mut()?.kind.as_mut());
-        let operation = request.base.operation.as_ref();
+        let operation = request.operation.as_ref();
         let is_creation = match operation.and_then(|it| it.kind.as_ref()) {
             Some(OperationKind::Create(it)) => {
                 it.if_exists() == IfExists::Fail && is_entry(&it.location)
@@ -373,7 +364,7 @@ impl Sessions {
             .feed
             .answered(reply.changed_index, reply.applied_index);
         let mut kind = reply.outcome.and_then(|outcome| outcome.kind);
-        namenode.handles.learn(&request.base.caller, &mut kind);
+        namenode.handles.learn(&request.caller, &mut kind);
         kind.ok_or_else(|| CallError {
             failure: Failure::new(ErrorCode::Malformed, "an answer without an outcome"),
             answered: true,

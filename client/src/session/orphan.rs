@@ -24,7 +24,7 @@ impl Sessions {
             operation: Some(operation.into()),
             ..MutateRequest::default()
         };
-        let sent = self.send(&super::mutation::extend(request, None)).await;
+        let sent = self.send(&request).await;
         sent.map(drop)
             .map_err(|error| self.definite(&Subject::Cluster, error))
     }

@@ -2,9 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 
-use cairn_protocol::extension::Extended;
 use cairn_protocol::messages::clients::ClientDescription;
-use cairn_protocol::messages::expiry::KeepAliveRequestExtension;
 use cairn_protocol::messages::session::KeepAliveRequest;
 
 use super::FilePins;
@@ -29,13 +27,11 @@ impl SelfReport {
         }
     }
 
-    pub(super) fn keep_alive(
-        &self,
-        session: u64,
-    ) -> Extended<KeepAliveRequest, KeepAliveRequestExtension> {
-        let mut extension = KeepAliveRequestExtension::default();
-        extension.open_files = self.open_files.inodes();
-        extension.description = Some(lock(&self.description).clone());
-        Extended::new(KeepAliveRequest { session }, extension)
+    pub(super) fn keep_alive(&self, session: u64) -> KeepAliveRequest {
+        KeepAliveRequest {
+            session,
+            open_files: self.open_files.inodes(),
+            description: Some(lock(&self.description).clone()),
+        }
     }
 }

@@ -12,9 +12,6 @@ use crate::boot_time::Moment;
 use crate::error::{Result, Subject};
 use crate::mutex::lock;
 
-/// Beyond the sequence numbers that any session reaches.
-const SEQUENCE_BEYOND: u64 = 1 << 62;
-
 /// What the next process needs to continue a session.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct SessionRecord {
@@ -109,16 +106,5 @@ impl Sessions {
             self.install(session);
         }
         Ok(())
-    }
-
-    /// Ends the session of a dead process. This client must not have one yet.
-    pub(crate) async fn close_orphan(&self, id: u64) -> Result<()> {
-        self.resume(&SessionRecord {
-            id,
-            last_sequence: SEQUENCE_BEYOND,
-            owners: Vec::new(),
-        })
-        .await?;
-        self.close().await
     }
 }

@@ -14,9 +14,7 @@ use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use cairn_protocol::ids::InodeId;
-use cairn_protocol::messages::feed::ChangesRequest;
 use cairn_protocol::messages::operation::{OperationKind, OutcomeKind, Share, Shared};
-use cairn_protocol::{Method, level};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 use tracing::debug;
@@ -34,9 +32,6 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// How long a poll waits while no delegation is in use. The leader forgets a holder after 60 s.
 const DORMANT_WAIT: Duration = Duration::from_secs(20);
-
-/// How often the client asks a cluster below level 3 whether it has been upgraded.
-const LEVEL_INTERVAL: Duration = Duration::from_secs(60);
 
 /// How long [`SharedDelegations::release_all`] tries. The leader revokes what is left.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -82,24 +77,13 @@ impl SharedDelegations {
 
     /// Sends all requests, and never returns. Call it once; if it is dropped, the lease expires.
     pub async fn run(&self) {
-        let namenode = &self.fs.core().namenode;
-        while self.fs.feature_level() < level::DELEGATIONS {
-            // A client without a session has no keep-alive that would refresh the level.
-            if timeout(LEVEL_INTERVAL, self.share_due.notified())
-                .await
-                .is_err()
-                && let Err(error) = namenode.refresh(namenode.timeouts().request).await
-            {
-                debug!(error = %error.failure, "cannot refresh the feature level");
-            }
-        }
         tokio::join!(self.share_loop(), self.poll_loop());
     }
 
-    /// Queues a request for the directory, unless it is held or queued, was refused or recalled in
-    /// the last 30 s, or the cluster is below level 3. Does not block.
+    /// Queues a request for the directory, unless it is held or queued, or was refused or recalled
+    /// in the last 30 s. Does not block.
     pub fn request(&self, directory: InodeId) {
-        if self.fs.feature_level() >= level::DELEGATIONS && self.active_table().request(directory) {
+        if self.active_table().request(directory) {
             self.share_due.notify_one();
         }
     }
@@ -177,7 +161,7 @@ impl SharedDelegations {
     async fn share_loop(&self) {
         loop {
             let sharing = self.sharing.lock().await;
-            let next = lock(&self.table).next_share(self.fs.applied_index());
+            let next = lock(&self.table).next_share();
             let Some((fence, share)) = next else {
                 drop(sharing);
                 self.share_due.notified().await;
@@ -202,7 +186,7 @@ impl SharedDelegations {
         }
     }
 
-    /// From level 10 on, only a session's first round starts in the log. That entry tells later
+    /// Only a session's first round starts in the log. That entry tells later
     /// leaders to wait for the session's lease.
     async fn share(&self, fence: Fence, share: Share) -> Result<(u64, Shared)> {
         let mut session = match fence {
@@ -211,7 +195,7 @@ impl SharedDelegations {
         };
         if session == 0 || session != self.unlogged_session.load(Ordering::SeqCst) {
             let logged = self.share_logged(fence, share.clone()).await?;
-            if !share.give_back_all || self.fs.feature_level() < level::SCALE {
+            if !share.give_back_all {
                 return Ok(logged);
             }
             session = logged.0;
@@ -271,30 +255,14 @@ impl SharedDelegations {
     }
 
     async fn poll(&self, poll: &Poll) -> std::result::Result<(), CallError> {
-        if poll.session == self.unlogged_session.load(Ordering::SeqCst) {
-            let is_dormant = lock(&self.table).is_dormant();
-            let wait = if is_dormant { DORMANT_WAIT } else { poll.wait };
-            let reply = tokio::select! {
-                biased;
-                () = self.resumed.notified(), if is_dormant => return Ok(()),
-                reply = self.poll_unlogged(poll.session, poll.round, wait) => reply?,
-            };
-            lock(&self.table).note_recalls(poll, &reply, 0);
-            return Ok(());
-        }
-        let namenode = &self.fs.core().namenode;
-        let request = ChangesRequest {
-            caller: self.fs.caller(),
-            after_index: poll.after_index,
-            wait_ms: poll.wait.as_millis() as u32,
-            recalls_of: poll.session,
-            ..ChangesRequest::default()
+        let is_dormant = lock(&self.table).is_dormant();
+        let wait = if is_dormant { DORMANT_WAIT } else { poll.wait };
+        let reply = tokio::select! {
+            biased;
+            () = self.resumed.notified(), if is_dormant => return Ok(()),
+            reply = self.poll_unlogged(poll.session, poll.round, wait) => reply?,
         };
-        let timeouts = namenode.timeouts();
-        let limit = poll.wait + timeouts.request;
-        let reply = namenode.call_within(Method::Changes, &request, limit, timeouts.patience);
-        let reply = reply.await?;
-        lock(&self.table).poll_succeeded(poll, &reply);
+        lock(&self.table).note_recalls(poll, &reply);
         Ok(())
     }
 }

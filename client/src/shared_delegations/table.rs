@@ -11,7 +11,6 @@ use std::time::Duration;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::limits::{SHARE_DIRECTORIES_MAX, SHARED_COOLDOWN, SHARED_LEASE};
 use cairn_protocol::messages::caching::RecallsReply;
-use cairn_protocol::messages::feed::ChangesReply;
 use cairn_protocol::messages::operation::{Share, Shared};
 use lru::LruCache;
 use tokio::time::Instant;
@@ -60,8 +59,6 @@ struct Round {
     /// Recalled and evicted directories whose return has not been sent. It holds at most one poll's
     /// recalls, and shrinks with each `Share` by as many as that can evict.
     returns: BTreeSet<InodeId>,
-    /// Every recall up to this log index has been processed.
-    cursor: u64,
     /// When the poll that last renewed the lease was sent.
     renewed_at: Option<Moment>,
 }
@@ -77,7 +74,6 @@ struct InFlight {
 #[derive(Debug)]
 pub(super) struct Poll {
     pub(super) session: u64,
-    pub(super) after_index: u64,
     pub(super) wait: Duration,
     pub(super) round: u64,
     sent_at: Moment,
@@ -192,8 +188,7 @@ impl Table {
     }
 
     /// The next `Share` to send, if any. The caller reports its outcome before it asks again.
-    /// `applied_index` is any log index that is known to be committed.
-    pub(super) fn next_share(&mut self, applied_index: u64) -> Option<(Fence, Share)> {
+    pub(super) fn next_share(&mut self) -> Option<(Fence, Share)> {
         if self.is_closed {
             return None;
         }
@@ -213,10 +208,6 @@ impl Table {
             };
             return Some((fence, share));
         };
-        if round.is_empty() {
-            // Polls were paused, and no recall since can matter.
-            round.cursor = round.cursor.max(applied_index);
-        }
         let (take, give_back) = (
             drain_batch(&mut self.queued),
             drain_batch(&mut round.returns),
@@ -248,7 +239,6 @@ impl Table {
                 number: shared.round,
                 held: LruCache::sparse(DIRECTORIES_MAX),
                 returns: BTreeSet::new(),
-                cursor: 0,
                 renewed_at: None,
             });
             return;
@@ -303,7 +293,6 @@ impl Table {
         let is_urgent = !round.is_renewed_within(RENEW_AT_ONCE, now);
         Some(Poll {
             session: round.session,
-            after_index: round.cursor,
             wait: if is_urgent { Duration::ZERO } else { POLL_WAIT },
             round: round.number,
             sent_at: now,
@@ -316,16 +305,7 @@ impl Table {
             || self.round.as_ref().is_some_and(|it| !it.returns.is_empty())
     }
 
-    pub(super) fn poll_succeeded(&mut self, poll: &Poll, reply: &ChangesReply) {
-        let changes = reply.sets.iter().flat_map(|set| &set.changes);
-        let recalls = RecallsReply {
-            revoked: reply.lost,
-            directories: changes.map(|change| change.inode).collect(),
-        };
-        self.note_recalls(poll, &recalls, reply.upto_index);
-    }
-
-    pub(super) fn note_recalls(&mut self, poll: &Poll, reply: &RecallsReply, upto_index: u64) {
+    pub(super) fn note_recalls(&mut self, poll: &Poll, reply: &RecallsReply) {
         // A reply with recalls may end before later ones, so only an empty reply renews the lease.
         let renews = reply.directories.is_empty() && !self.has_returns();
         let is_current = |it: &&mut Round| (it.session, it.number) == (poll.session, poll.round);
@@ -335,7 +315,6 @@ impl Table {
         if reply.revoked {
             return self.abandon_round();
         }
-        round.cursor = round.cursor.max(upto_index);
         if renews {
             round.renewed_at = Some(poll.sent_at);
         }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::limits::{SHARED_COOLDOWN, SHARED_LEASE};
-use cairn_protocol::messages::feed::{Change, ChangeSet, ChangesReply};
+use cairn_protocol::messages::caching::RecallsReply;
 use cairn_protocol::messages::operation::{Share, Shared};
 use tokio::time::advance;
 
@@ -13,7 +13,7 @@ use super::table::Table;
 const SESSION: u64 = 5;
 
 fn send(table: &mut Table) -> Share {
-    table.next_share(10).unwrap().1
+    table.next_share().unwrap().1
 }
 
 fn confirm(table: &mut Table, granted: &[u64], round: u64) {
@@ -21,24 +21,16 @@ fn confirm(table: &mut Table, granted: &[u64], round: u64) {
     table.share_succeeded(SESSION, &Shared { granted, round }, 9);
 }
 
-fn recalls(directories: &[u64]) -> ChangesReply {
-    let set = |&inode: &u64| ChangeSet {
-        changes: vec![Change {
-            inode,
-            ..Change::default()
-        }],
-        ..ChangeSet::default()
-    };
-    ChangesReply {
-        upto_index: 20,
-        sets: directories.iter().map(set).collect(),
-        ..ChangesReply::default()
+fn recalls(directories: &[u64]) -> RecallsReply {
+    RecallsReply {
+        revoked: false,
+        directories: directories.to_vec(),
     }
 }
 
-fn poll(table: &mut Table, reply: &ChangesReply) {
+fn poll(table: &mut Table, reply: &RecallsReply) {
     let poll = table.next_poll().unwrap();
-    table.poll_succeeded(&poll, reply);
+    table.note_recalls(&poll, reply);
 }
 
 fn holds(table: &mut Table, directory: u64) -> bool {
@@ -48,7 +40,7 @@ fn holds(table: &mut Table, directory: u64) -> bool {
 /// Holds the directories 2 and 3 in round 1, under a fresh lease.
 fn holding() -> Table {
     let mut table = Table::default();
-    assert!(table.next_poll().is_none() && table.next_share(10).is_none());
+    assert!(table.next_poll().is_none() && table.next_share().is_none());
     assert!(table.request(InodeId(2)) && table.request(InodeId(3)));
     let first = send(&mut table);
     assert!(first.give_back_all && first.take.is_empty());
@@ -66,7 +58,7 @@ async fn the_lease_counts_from_when_the_poll_was_sent() {
     let mut table = holding();
     let slow = table.next_poll().unwrap();
     advance(SHARED_LEASE).await;
-    table.poll_succeeded(&slow, &recalls(&[]));
+    table.note_recalls(&slow, &recalls(&[]));
     assert!(!holds(&mut table, 2));
     poll(&mut table, &recalls(&[]));
     assert!(holds(&mut table, 2));
@@ -112,12 +104,12 @@ async fn a_new_round_voids_earlier_grants_and_a_refusal_is_not_repeated() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_feed_gap_a_failed_return_and_idleness_each_return_everything() {
-    let mut after_gap = holding();
+async fn a_revocation_a_failed_return_and_idleness_each_return_everything() {
+    let mut revoked = holding();
     poll(
-        &mut after_gap,
-        &ChangesReply {
-            lost: true,
+        &mut revoked,
+        &RecallsReply {
+            revoked: true,
             ..recalls(&[])
         },
     );
@@ -126,16 +118,16 @@ async fn a_feed_gap_a_failed_return_and_idleness_each_return_everything() {
     poll(&mut after_failure, &recalls(&[2]));
     send(&mut after_failure);
     after_failure.share_failed();
-    assert!(!holds(&mut after_gap, 3) && !holds(&mut after_failure, 3));
+    assert!(!holds(&mut revoked, 3) && !holds(&mut after_failure, 3));
 
     let mut idle = holding();
     advance(Duration::from_secs(600)).await;
     assert!(idle.next_poll().is_none());
 
-    for mut table in [after_gap, after_failure, idle] {
+    for mut table in [revoked, after_failure, idle] {
         assert!(send(&mut table).give_back_all);
         confirm(&mut table, &[], 2);
-        assert!(table.next_poll().is_none() && table.next_share(10).is_none());
+        assert!(table.next_poll().is_none() && table.next_share().is_none());
     }
 }
 
@@ -146,7 +138,7 @@ async fn the_oldest_directories_are_returned_beyond_the_limit() {
         assert!(table.request(InodeId(directory)));
     }
     let mut returned = Vec::new();
-    while let Some((_, share)) = table.next_share(10) {
+    while let Some((_, share)) = table.next_share() {
         returned.extend(share.give_back);
         confirm(&mut table, &share.take, 1);
     }

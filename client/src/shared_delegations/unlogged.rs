@@ -1,4 +1,4 @@
-//! The requests for shared delegations that the leader keeps in memory, from level 10 on.
+//! The requests for shared delegations that the leader keeps in memory.
 
 use std::sync::atomic::Ordering;
 

@@ -13,7 +13,6 @@ use cairn_protocol::buffer::{self, ALIGNMENT, Buffer};
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::{Attributes, Location};
 use cairn_protocol::messages::operation::{Commit, CommitPlace, InodeOutcome, OperationKind};
-use cairn_protocol::messages::session::SyncRequestExtension;
 use cairn_protocol::{ErrorCode, Failure};
 use tokio::sync::watch;
 
@@ -195,11 +194,10 @@ impl Appender {
         if progress.synced.covers(progress.version) || self.synced == Some(self.sent) {
             return Ok(());
         }
-        let mut extension = SyncRequestExtension::default();
         // The number of a lease is the version at which it was granted.
-        extension.appended_version = Some(self.lease);
+        let version = Some(self.lease);
         self.context
-            .sync_with(&self.subject, InodeId(self.file.inode), extension)
+            .sync_with(&self.subject, InodeId(self.file.inode), version, None)
             .await?;
         self.synced = Some(self.sent);
         Ok(())

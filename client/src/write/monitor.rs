@@ -10,10 +10,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_protocol::busy_timer::BusyTimer;
-use cairn_protocol::extension::Extended;
 use cairn_protocol::messages::common::DatanodeAddress;
 use cairn_protocol::messages::operation::ChunkGrant;
-use cairn_protocol::messages::reachability::ReportReplicasReplyExtension;
 use cairn_protocol::messages::session::{
     FailedReplica, ReportReplicasReply, ReportReplicasRequest,
 };
@@ -164,8 +162,7 @@ impl Task {
                 .await
             {
                 Ok((reply, _)) => Some(reply.disk_us),
-                // The refusal of an older datanode shows just as well that it responds.
-                Err(error) => (error.code() == ErrorCode::NotSupported).then_some(None),
+                Err(_) => None,
             }
         };
         let reply = timeout(PROBE_TIMEOUT, call).await;
@@ -185,11 +182,10 @@ impl Task {
             ..FailedReplica::default()
         }];
         let (namenode, request) = (&self.core.namenode, ReportReplicasRequest { replicas });
-        let reply: Result<Extended<ReportReplicasReply, ReportReplicasReplyExtension>, _> =
-            namenode
-                .call(Method::ReportReplicas, &request, PROBE_TIMEOUT)
-                .await;
-        reply.is_ok_and(|it| !it.extension.absent.is_empty())
+        let reply: Result<ReportReplicasReply, _> = namenode
+            .call(Method::ReportReplicas, &request, PROBE_TIMEOUT)
+            .await;
+        reply.is_ok_and(|it| !it.absent.is_empty())
     }
 
     /// Adds the datanode to the client's stragglers, if writers can do without it. A silent one

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::{Attributes, InodeKind};
 use cairn_protocol::messages::operation::{CommitExtent, Create, InodeOutcome, OperationKind};
-use cairn_protocol::{ErrorCode, Failure, level};
+use cairn_protocol::{ErrorCode, Failure};
 
 use super::commit::{Batch, CommitError, RECORD_BYTES_MAX};
 use super::context::WriteContext;
@@ -87,9 +87,6 @@ impl WriteContext {
     ) -> Result<()> {
         if options.sync || self.settings().sync_on_close {
             self.sync_inode(subject, inode).await?;
-        } else if self.core().namenode.feature_level() < level::V0_5 {
-            // Such a leader does not make up for a sync that timed out in the pipeline.
-            self.sync_from(subject, inode, 0).await?;
         }
         Ok(())
     }

@@ -201,6 +201,7 @@ impl Pipeline {
             pipeline: grant.targets.clone(),
             window_bytes: window_bytes as u32,
             cluster_id: core.namenode.cluster_id().unwrap_or_default().to_vec(),
+            is_fragment: false,
         };
         let mut header = open.encode_to_vec();
         trace::carry(&mut header);

@@ -5,7 +5,6 @@ use std::sync::Mutex;
 use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::operation::InodeOutcome;
-use cairn_protocol::messages::session::SyncRequestExtension;
 
 use super::dedicated_chunk::Follower;
 use crate::context::Context;
@@ -69,10 +68,11 @@ impl UnsyncedAppends {
         is_close: bool,
     ) -> Result<u64> {
         let span = *lock(&self.0);
-        let mut extension = SyncRequestExtension::default();
-        extension.appended_version = span.map(|it| it.first_version);
-        extension.close_from = is_close.then(|| span.map_or(u64::MAX, |it| it.offset));
-        let version = context.sync_with(subject, inode, extension).await?;
+        let appended = span.map(|it| it.first_version);
+        let close_from = is_close.then(|| span.map_or(u64::MAX, |it| it.offset));
+        let version = context
+            .sync_with(subject, inode, appended, close_from)
+            .await?;
         lock(&self.0).take_if(|now| span.is_some_and(|it| it.last_version == now.last_version));
         Ok(version)
     }

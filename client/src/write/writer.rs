@@ -68,10 +68,10 @@ pub struct Writer {
     /// The version of the file of which all bytes are known to be on disk.
     synced: SyncedVersion,
     unsynced: Arc<UnsyncedAppends>,
-    /// The file that takes the bytes, if it has no name yet.
-    unnamed: Option<UnnamedFile>,
     /// Once the content is known to be large.
     stream: Option<Large>,
+    /// The file that takes the bytes, if it has no name yet. It is dropped after the stream.
+    unnamed: Option<Arc<UnnamedFile>>,
     failed: Option<Error>,
     /// Held so that the client keeps it: see [`Attributes::handle`].
     inode_handle: Bytes,
@@ -161,7 +161,7 @@ impl Writer {
     }
 
     /// The same writer, which appends to a file that has no name.
-    pub(crate) fn of_unnamed(mut self, file: UnnamedFile) -> Self {
+    pub(crate) fn of_unnamed(mut self, file: Arc<UnnamedFile>) -> Self {
         self.unnamed = Some(file);
         self
     }
@@ -346,18 +346,16 @@ impl Writer {
             done => done,
         };
         let done = self.explain(done).await;
-        if named || done.is_err() {
-            self.context.release_later(large.inode);
+        if let Some(file) = self.unnamed.as_ref().filter(|_| !named && done.is_ok()) {
+            file.keep();
         }
         done
     }
 
     /// Names the cause if an unnamed file has gone with its session.
     async fn explain<T>(&self, result: Result<T>) -> Result<T> {
-        match self.unnamed {
-            Some(file) if result.is_err() => {
-                Box::pin(file.explain(&self.context, &self.subject, result)).await
-            }
+        match &self.unnamed {
+            Some(file) if result.is_err() => Box::pin(file.explain(&self.subject, result)).await,
             _ => result,
         }
     }
@@ -536,8 +534,8 @@ impl Writer {
                 (*inode, *replication, CommitPlace::Append, None)
             }
             Kind::New { place, options } => {
-                let attributes = self.create_orphan(place, options).await?;
-                self.unnamed = Some(UnnamedFile::new(&self.context, attributes.inode.into()));
+                let (file, attributes) = self.create_orphan(place, options).await?;
+                self.unnamed = Some(Arc::new(file));
                 self.inode_handle = attributes.handle;
                 (
                     InodeId(attributes.inode),
@@ -573,7 +571,11 @@ impl Writer {
 
     /// An unnamed file that our session holds, with the policy of the directory where its name will be. It has [`ORPHAN_MODE`]; the
     /// attributes tell the mode that umask or default access control list have left of the one asked for, as they do of a small file's.
-    async fn create_orphan(&self, place: &Place, options: &WriteOptions) -> Result<Attributes> {
+    async fn create_orphan(
+        &self,
+        place: &Place,
+        options: &WriteOptions,
+    ) -> Result<(UnnamedFile, Attributes)> {
         let parent = parent(place, &self.subject)?;
         if options.parents {
             self.context
@@ -593,18 +595,16 @@ impl Writer {
             .context
             .change(&self.subject, OperationKind::Create(create));
         let made = made.await?.attributes;
-        let inode = InodeId(made.inode);
+        let file = UnnamedFile::new(&self.context, made.inode.into());
         let private = AttributeChange {
             mode: Some(ORPHAN_MODE),
             ..AttributeChange::default()
         };
-        if made.mode != ORPHAN_MODE
-            && let Err(error) = self.context.set_attributes(inode, private).await
-        {
-            self.context.release_later(inode);
-            return Err(error.about(self.subject.clone()));
+        if made.mode != ORPHAN_MODE {
+            let changed = self.context.set_attributes(file.inode(), private).await;
+            changed.map_err(|error| error.about(self.subject.clone()))?;
         }
-        Ok(made)
+        Ok((file, made))
     }
 
     fn check(&self) -> Result<()> {
@@ -619,14 +619,6 @@ impl Writer {
             self.failed.get_or_insert_with(|| error.clone());
         }
         result
-    }
-}
-
-impl Drop for Writer {
-    fn drop(&mut self) {
-        if let (Some(large), Kind::New { .. }) = (self.stream.take(), &self.kind) {
-            self.context.release_later(large.inode);
-        }
     }
 }
 
@@ -651,10 +643,9 @@ pub(crate) fn parent(place: &Place, subject: &Subject) -> Result<Place> {
         Place::Path(path) => {
             let normal =
                 crate::path::normalise(path).map_err(|failure| Error::refused(subject, failure))?;
-            match normal.iter().rposition(|&byte| byte == b'/') {
-                _ if normal == b"/" => Err(Error::refused(subject, ErrorCode::IsADirectory)),
-                Some(0) | None => Ok(Place::Path(b"/".to_vec())),
-                Some(slash) => Ok(Place::Path(normal[..slash].to_vec())),
+            match normal.as_slice() {
+                b"/" => Err(Error::refused(subject, ErrorCode::IsADirectory)),
+                _ => Ok(Place::Path(crate::path::parent(&normal))),
             }
         }
     }

@@ -90,24 +90,6 @@ async fn corrupt_and_silent_replicas_are_passed_over() {
 }
 
 #[tokio::test]
-async fn an_open_file_knows_that_it_is_fragmented_once_it_has_been_read() {
-    let (cluster, fs, _) = with_extents(&[100; 100]).await;
-    let inode = InodeId(fs.stat("/file").await.unwrap().inode);
-    let file = fs.open_file(inode).await.unwrap();
-    file.read(0, 10).await.unwrap();
-    assert!(!file.is_fragmented(), "holes keep every run short");
-    {
-        let mut state = cluster.state();
-        let extents = &mut state.inodes.get_mut(&inode.0).unwrap().extents;
-        extents[4].length += 100;
-        extents[13].length += 100;
-    }
-    file.invalidate();
-    file.read(0, 10).await.unwrap();
-    assert!(file.is_fragmented());
-}
-
-#[tokio::test]
 async fn small_files_take_one_query_and_leave_out_what_fails() {
     let cluster = FakeCluster::start(1, 3).await;
     let fs = cluster.connect().await;

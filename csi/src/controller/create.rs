@@ -107,7 +107,7 @@ impl Controller {
         let reason = is_starting
             .then(|| format!("waiting for datanodes: {alive} of {wanted} are in service"));
         reason
-            .or_else(|| cannot_write(&status))
+            .or_else(|| cannot_write(&status).map(|it| it.to_string()))
             .map_or(Ok(()), |it| Err(CsiError::new(Code::Unavailable, it)))
     }
 

@@ -8,14 +8,12 @@ use std::time::Duration;
 use futures::stream::{self, StreamExt};
 use tokio::time::timeout;
 
-use cairn_protocol::extension::Extended;
 use cairn_protocol::ids::{ChunkId, Epoch, Incarnation};
 use cairn_protocol::messages::common::ReplicaTarget;
 use cairn_protocol::messages::datanode::{
     CopyReplica, DeleteReplica, InstructReply, InstructRequest, InstructResult, Instruction,
     InstructionKind, ReplicaState, SealReplica, SyncReplica, VerifyReplica,
 };
-use cairn_protocol::messages::reachability::{InstructReplyExtension, InstructRequestExtension};
 use cairn_protocol::{ErrorCode, Failure};
 
 use super::turns::{Turn, Turns};
@@ -78,12 +76,10 @@ impl Commands {
     /// Answers `Instruct`.
     pub(crate) async fn instruct(
         &self,
-        request: Extended<InstructRequest, InstructRequestExtension>,
-    ) -> Result<Extended<InstructReply, InstructReplyExtension>, Failure> {
-        let (request, probes) = (request.base, request.extension);
+        request: InstructRequest,
+    ) -> Result<InstructReply, Failure> {
         self.authorise(&request)?;
-        let mut extension = InstructReplyExtension::default();
-        extension.probes = probe_peers(&self.transfer, &probes).await?;
+        let probes = probe_peers(&self.transfer, &request).await?;
         let term = request.term;
         let orders = request.instructions.into_iter();
         let results: Vec<Result<InstructResult, Failure>> =
@@ -92,11 +88,11 @@ impl Commands {
                 .collect()
                 .await;
         let results = results.into_iter().collect::<Result<_, _>>()?;
-        let reply = InstructReply {
+        Ok(InstructReply {
             results,
             boot_nonce: self.boot_nonce.clone(),
-        };
-        Ok(Extended::new(reply, extension))
+            probes,
+        })
     }
 
     async fn one(&self, term: u64, instruction: Instruction) -> Result<InstructResult, Failure> {

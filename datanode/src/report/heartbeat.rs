@@ -15,15 +15,12 @@ use tokio_util::sync::CancellationToken;
 
 use cairn_daemon::blocking;
 use cairn_daemon::identity::Uuid;
-use cairn_protocol::extension::Extended;
 use cairn_protocol::ids::{ChunkId, DatanodeId};
 use cairn_protocol::messages::common::CertificateExpiry;
 use cairn_protocol::messages::datanode::{
-    ClusterDirections, HeartbeatReply, HeartbeatReplyExtension, HeartbeatRequest,
-    HeartbeatRequestExtension, LogMark, RegisterDatanodeReply, RegisterDatanodeRequest,
-    VolumeReport,
+    ClusterDirections, HeartbeatReply, HeartbeatRequest, LogMark, RegisterDatanodeReply,
+    RegisterDatanodeRequest, VolumeReport,
 };
-use cairn_protocol::messages::encryption::{EncryptionExtension, EncryptionReportExtension};
 use cairn_protocol::messages::session::FailedReplica;
 use cairn_protocol::rpc::RpcError;
 use cairn_protocol::{ErrorCode, Failure, Method, level};
@@ -77,10 +74,6 @@ pub(crate) struct Reporter {
     pub(crate) scrubber: Arc<Scrubber>,
     /// Paths of volumes whose failure the leader has been told of.
     pub(crate) known_failed: BTreeSet<PathBuf>,
-    /// Whether the cluster has stored this process's report on encryption.
-    pub(crate) is_encryption_recorded: bool,
-    /// The feature level in the last reply to a heartbeat.
-    pub(crate) level: u32,
     /// The last mark that a leader gave this datanode. `mark::keep` saves it.
     pub(crate) mark: watch::Sender<Option<LogMark>>,
     /// Tells who waits for it that this datanode is registered.
@@ -184,17 +177,15 @@ impl Reporter {
             highest_chunk: highest_chunk.0,
             former_clusters: Vec::from_iter(self.volumes.former_clusters()),
             mark: self.mark.borrow().clone(),
+            encryption: Some(self.volumes.encryption()),
         };
-        let mut request = Extended::new(request, EncryptionReportExtension::default());
-        request.extension.encryption = Some(self.volumes.encryption());
-        let reply: Result<Extended<RegisterDatanodeReply, EncryptionExtension>, RpcError> =
+        let reply: Result<RegisterDatanodeReply, RpcError> =
             self.leader.call(Method::RegisterDatanode, &request).await;
         let reply = match reply {
             Ok(reply) => {
                 // No write is admitted before the keys in this reply have been learned.
-                self.volumes.require_encryption(reply.extension.is_required);
-                self.is_encryption_recorded = reply.extension.is_recorded;
-                reply.base
+                self.volumes.require_encryption(reply.requires_encryption);
+                reply
             }
             Err(error) if error.code() == ErrorCode::WrongCluster => {
                 return Err(DatanodeError::WrongCluster(
@@ -381,13 +372,10 @@ impl Reporter {
             oldest_unscrubbed_ms: self.scrubber.oldest_unscrubbed_ms(),
             is_stopping,
             mark: self.mark.borrow().clone(),
+            is_refilling: self.readiness.is_refilling(),
+            encryption: None,
         };
-        let mut request = Extended::new(request, HeartbeatRequestExtension::default());
-        request.extension.is_refilling = self.readiness.is_refilling();
-        let is_due = !self.is_encryption_recorded && self.level >= level::V0_5;
-        let mut request = Extended::new(request, EncryptionReportExtension::default());
-        request.extension.encryption = is_due.then(|| self.volumes.encryption());
-        let reply: Result<Extended<HeartbeatReply, HeartbeatReplyExtension>, RpcError> =
+        let reply: Result<HeartbeatReply, RpcError> =
             self.leader.call(Method::Heartbeat, &request).await;
         let reply = match reply {
             Ok(reply) => reply,
@@ -397,23 +385,18 @@ impl Reporter {
             }
         };
         let report = taken.everything;
-        if let Err(failure) = self.learn(identity, &reply.base.directions, report) {
+        if let Err(failure) = self.learn(identity, &reply.directions, report) {
             // A leader whose term is over heard it; the present one has to.
             self.transfer.replicas.changes().put_back(taken);
             return Err(failure);
         }
         self.readiness
-            .set_objection(reply.extension.unready, self.reports.has_completed());
-        if reply.extension.level >= level::V0_4 {
-            self.transfer.cluster.journals_allowed.cancel();
-        }
-        self.volumes
-            .require_encryption(reply.extension.requires_encryption);
-        self.is_encryption_recorded |= is_due;
-        self.level = reply.extension.level;
+            .set_objection(reply.unready, self.reports.has_completed());
+        self.transfer.cluster.journals_allowed.cancel();
+        self.volumes.require_encryption(reply.requires_encryption);
         self.known_failed = failed;
-        if reply.base.mark.is_some() && reply.base.mark != *self.mark.borrow() {
-            self.mark.send_replace(reply.base.mark);
+        if reply.mark.is_some() && reply.mark != *self.mark.borrow() {
+            self.mark.send_replace(reply.mark);
         }
         Ok(())
     }

@@ -227,6 +227,7 @@ impl Cluster {
                 .collect(),
             window_bytes: 4 << 20,
             cluster_id: self.namenode.keys.cluster.to_vec(),
+            ..OpenWrite::default()
         }
     }
 
@@ -333,6 +334,7 @@ impl Cluster {
                 kind: Some(kind),
                 length_max: None,
             }],
+            ..InstructRequest::default()
         }
     }
 

@@ -90,6 +90,7 @@ impl Namenode {
             cluster_id,
             directions,
             adopted: false,
+            ..RegisterDatanodeReply::default()
         }))
     }
 
@@ -153,6 +154,7 @@ impl Service for Namenode {
                 Ok(Reply::new(&HeartbeatReply {
                     directions,
                     mark: None,
+                    ..HeartbeatReply::default()
                 }))
             }
             Some(Method::ReplicaReport) => {

@@ -10,9 +10,7 @@ use tokio::time::timeout;
 
 use cairn_protocol::frame::{Flags, Frame};
 use cairn_protocol::ids::DatanodeId;
-use cairn_protocol::messages::transfer::{
-    OpenWrite, OpenWriteExtension, OpenWriteReply, PacketAck,
-};
+use cairn_protocol::messages::transfer::{OpenWrite, OpenWriteReply, PacketAck};
 use cairn_protocol::net::{Role, Tls};
 use cairn_protocol::rpc::{ConnectionOptions, FrameReceiver, FrameSender, FramedStream, Hello};
 use cairn_protocol::{ErrorCode, Failure, Method, trace};
@@ -53,7 +51,6 @@ pub(crate) fn downstream_options(tls: Option<Tls>) -> ConnectionOptions {
 /// cannot be reached.
 pub(super) async fn open(
     open: &OpenWrite,
-    extension: OpenWriteExtension,
     hello: Hello,
     options: &ConnectionOptions,
 ) -> Result<Option<Downstream>, StreamFailure> {
@@ -66,7 +63,6 @@ pub(super) async fn open(
     let stream = FramedStream::connect(&next.datanode.address, hello, options);
     let (mut to, mut from) = stream.await.map_err(failed)?.split();
     let mut header = open.encode_to_vec();
-    header.extend(extension.encode_to_vec());
     trace::carry(&mut header);
     let frame = Frame {
         method: Method::OpenWrite.into(),

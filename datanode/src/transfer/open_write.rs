@@ -9,10 +9,9 @@ use prost::Message;
 use tokio::time::timeout;
 
 use cairn_daemon::telemetry::prometheus_client::metrics::gauge::Gauge;
-use cairn_protocol::extension::Extended;
 use cairn_protocol::frame::{Flags, Frame};
 use cairn_protocol::ids::{ChunkId, DatanodeId, Epoch, Incarnation};
-use cairn_protocol::messages::transfer::{OpenWrite, OpenWriteExtension, OpenWriteReply};
+use cairn_protocol::messages::transfer::{OpenWrite, OpenWriteReply};
 use cairn_protocol::net::Role;
 use cairn_protocol::rpc::{FrameReceiver, FrameSender, FramedStream, Peer, RpcError};
 use cairn_protocol::trace::RpcSpan;
@@ -122,12 +121,8 @@ async fn open(transfer: &Transfer, peer: &Peer, frame: &Frame) -> Result<WriteSt
     if Method::from_number(frame.method) != Some(Method::OpenWrite) {
         return Err(malformed("a stream connection must begin with OpenWrite"));
     }
-    let Extended {
-        base: mut request,
-        extension,
-        ..
-    } = Extended::<OpenWrite, OpenWriteExtension>::decode(frame.header.as_ref())
-        .map_err(|_| malformed("malformed OpenWrite"))?;
+    let mut request =
+        OpenWrite::decode(frame.header.as_ref()).map_err(|_| malformed("malformed OpenWrite"))?;
     let known = transfer.cluster.known().map_err(Refusal::Bare)?;
     let datanode = known.identity.datanode;
     let ours = |failure: Failure| Refusal::Stated(StreamFailure { datanode, failure });
@@ -139,18 +134,14 @@ async fn open(transfer: &Transfer, peer: &Peer, frame: &Frame) -> Result<WriteSt
         incarnation: Incarnation(request.pipeline.remove(0).incarnation),
         epoch: Epoch(request.epoch),
         start: request.start,
-        is_fragment: extension.is_fragment && peer.proof.allows(Role::Datanode),
+        // The rest of a pipeline gets no part of the reserve.
+        is_fragment: std::mem::take(&mut request.is_fragment) && peer.proof.allows(Role::Datanode),
     };
     // Our replica and the pipeline behind us open at the same time; if one fails, the other is left as it is: an open
     // replica without bytes is for the namenode to seal or to delete.
     let (writer, downstream) = tokio::join!(
         disk.busy.during(transfer.replicas.open_writer(wanted)),
-        downstream::open(
-            &request,
-            OpenWriteExtension::default(),
-            known.hello(),
-            &transfer.downstream
-        )
+        downstream::open(&request, known.hello(), &transfer.downstream)
     );
     let writer = writer.map_err(ours)?;
     let downstream = downstream.map_err(Refusal::Stated)?;

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_protocol::messages::reachability::{InstructRequestExtension, PROBE_BYTES};
+use cairn_protocol::messages::datanode::InstructRequest;
+use cairn_protocol::messages::reachability::PROBE_BYTES;
 use cairn_protocol::messages::transfer::Probe;
 use cairn_protocol::rpc::{Connection, RpcError};
 use cairn_protocol::{ErrorCode, Failure, Method};
@@ -18,7 +19,7 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(30);
 /// Returns whether each datanode has answered. The caller has authorised the request.
 pub(crate) async fn probe_peers(
     transfer: &Transfer,
-    request: &InstructRequestExtension,
+    request: &InstructRequest,
 ) -> Result<Vec<bool>, Failure> {
     if request.probes.len() > PROBES_MAX {
         let text = format!("{} probes; the limit is {PROBES_MAX}", request.probes.len());
@@ -26,12 +27,10 @@ pub(crate) async fn probe_peers(
     }
     let limit = Duration::from_millis(request.probe_timeout_ms.into()).min(TIMEOUT_MAX);
     let probes = request.probes.iter().map(|address| async move {
-        match timeout(limit, probe(transfer, address, limit)).await {
-            Ok(Ok(())) => true,
-            // The refusal of an older datanode shows that the payload has arrived.
-            Ok(Err(error)) => error.code() == ErrorCode::NotSupported,
-            Err(_) => false,
-        }
+        matches!(
+            timeout(limit, probe(transfer, address, limit)).await,
+            Ok(Ok(()))
+        )
     });
     Ok(join_all(probes).await)
 }

@@ -105,6 +105,7 @@ impl MountedFs {
     }
 
     /// Changes attributes and size in the cluster.
+    #[expect(clippy::disallowed_methods, reason = "sent with a Clearance")]
     pub(super) async fn set_attributes_in_cluster(
         &self,
         clearance: Clearance,

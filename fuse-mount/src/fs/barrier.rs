@@ -14,6 +14,7 @@ use crate::ledger::{Decision, Permit, Publication};
 
 /// Proves that the cluster has everything that must precede a change.
 #[derive(Clone, Copy, Debug)]
+#[must_use = "send the change with it"]
 pub(super) struct Clearance {
     bound_session: u64,
 }

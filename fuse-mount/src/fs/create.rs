@@ -16,6 +16,7 @@ use crate::write_behind::{Dirent, LocalCreate, NewInode};
 
 impl MountedFs {
     /// Creates a file, FIFO, socket or device node. The name must not exist.
+    #[expect(clippy::disallowed_methods, reason = "sent with a Clearance")]
     pub async fn make_node(
         &self,
         who: Requester,
@@ -55,7 +56,6 @@ impl MountedFs {
             rdev: 0,
             target: b"",
             replication: self.client.settings().replication,
-            is_covered: self.covers_files(),
             opens: false,
         }
     }
@@ -85,6 +85,7 @@ impl MountedFs {
     }
 
     /// Creates a directory.
+    #[expect(clippy::disallowed_methods, reason = "sent with a Clearance")]
     pub async fn mkdir(
         &self,
         who: Requester,
@@ -123,6 +124,7 @@ impl MountedFs {
     }
 
     /// Creates a symbolic link.
+    #[expect(clippy::disallowed_methods, reason = "sent with a Clearance")]
     pub async fn symlink(
         &self,
         who: Requester,
@@ -148,6 +150,7 @@ impl MountedFs {
     }
 
     /// Creates a hard link.
+    #[expect(clippy::disallowed_methods, reason = "sent with a Clearance")]
     pub async fn link(&self, inode: InodeId, parent: InodeId, name: &[u8]) -> Outcome<Attributes> {
         let change = Publication {
             directories: &[parent],
@@ -179,6 +182,7 @@ impl MountedFs {
     /// The kernel has already looked the name up. If another client has created it since, `ESTALE`
     /// makes the kernel repeat the lookup, check permissions and open the existing file. With
     /// `exclusive` the call fails with `EEXIST` instead.
+    #[expect(clippy::disallowed_methods, reason = "sent with a Clearance")]
     pub async fn create(
         &self,
         who: Requester,
@@ -307,6 +311,7 @@ impl MountedFs {
 
     /// Creates an unnamed file and opens it. The file is deleted on close, unless
     /// [`MountedFs::link`] has given it a name. It inherits the policy of `parent`.
+    #[expect(clippy::disallowed_methods, reason = "sent with a Clearance")]
     pub async fn create_unnamed(
         &self,
         who: Requester,

@@ -1,7 +1,6 @@
 //! Requests, checks and returns exclusive delegations.
 
 use super::permissions::SET_IDS;
-use cairn_protocol::level;
 use cairn_protocol::messages::common::Attributes;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -62,9 +61,9 @@ impl MountedFs {
         }
     }
 
-    /// The newest known log index, if the mount may write a journal and the cluster can replay it.
+    /// The newest known log index, if the mount may write a journal.
     pub(super) fn journal_index(&self) -> Option<u64> {
-        let is_usable = self.client.feature_level() >= level::V0_4 && !self.is_journal_barred();
+        let is_usable = !self.is_journal_barred();
         is_usable.then(|| self.client.applied_index())
     }
 
@@ -383,11 +382,6 @@ impl MountedFs {
         std::iter::successors(Some(inode), |&below| self.inodes.parent(below)).take(64)
     }
 
-    /// Whether delegations of this cluster cover the files in a directory.
-    pub(super) fn covers_files(&self) -> bool {
-        self.client.feature_level() >= level::DELEGATIONS
-    }
-
     /// Whether an inode can be changed locally. Requests the delegation of its directory if this
     /// mount works there.
     pub(super) async fn can_change_file(&self, inode: InodeId) -> Outcome<bool> {
@@ -395,9 +389,10 @@ impl MountedFs {
             return Ok(true);
         }
         let is_file = self.inodes.last_attributes(inode).is_none();
-        let parent = self.inodes.parent(inode).filter(|&parent| {
-            is_file && self.covers_files() && !self.write_behind.is_delegated(parent)
-        });
+        let parent = self
+            .inodes
+            .parent(inode)
+            .filter(|&parent| is_file && !self.write_behind.is_delegated(parent));
         match parent {
             Some(parent) if Box::pin(self.request_exclusive(parent)).await => {
                 self.is_local(inode, true).await
@@ -408,10 +403,10 @@ impl MountedFs {
 
     /// Loads the names and files of a directory that was just delegated.
     async fn adopt(&self, tenure: Tenure, directory: InodeId) -> Result<Adoption, Error> {
-        let (seq, with_files) = (self.tracker.seq(), self.covers_files());
+        let seq = self.tracker.seq();
         let first_page = self
             .client
-            .list_page(directory, Vec::new(), FIRST_PAGE, with_files);
+            .list_page(directory, Vec::new(), FIRST_PAGE, true);
         let (attributes, mut page) =
             tokio::try_join!(self.client.stat_link(directory), first_page)?;
         if attributes.size > NAMES_MAX || attributes.has_acl {
@@ -423,7 +418,7 @@ impl MountedFs {
         {
             page = self
                 .client
-                .list_page(directory, last.name.clone(), PAGE, with_files)
+                .list_page(directory, last.name.clone(), PAGE, true)
                 .await?;
             page.more &= !page.entries.is_empty();
             entries.append(&mut page.entries);

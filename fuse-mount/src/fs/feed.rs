@@ -176,7 +176,7 @@ impl MountedFs {
 
     /// Applies changes from the feed. Returns when changes were missed, or may have been.
     pub(super) async fn listen(&self, mut watch: ScopedWatch) {
-        watch.extension_mut().with_attributes = true;
+        watch.template_mut().with_attributes = true;
         let (mut named_before, mut polled_at) = (BTreeSet::new(), Instant::now());
         while let Ok(Ok(WatchEvent::Changes(sets))) = timeout(SILENCE, watch.next()).await {
             let again = &mut self.feed.lock().await.again;
@@ -201,7 +201,7 @@ impl MountedFs {
             let named = changes.filter(|it| it.kind() == ChangeKind::Named);
             let named = BTreeSet::from_iter(named.map(|it| InodeId(it.parent)));
             named_before.retain(|it| named.contains(it) && polled_at.elapsed() < BUSY_GAP);
-            watch.extension_mut().batched = self.tracker.batch(named_before);
+            watch.template_mut().batched = self.tracker.batch(named_before);
             (named_before, polled_at) = (named, Instant::now());
             // Only after the invalidation, which may drop the old name.
             if self.names_known_directory(&sets) {

@@ -16,9 +16,7 @@ use super::xattr::{ACCESS_LIST, is_acl};
 use crate::caller::IdMap;
 use crate::config::{MountConfig, OwnerTranslation};
 use crate::errno::{Errno, Outcome};
-use crate::record::{
-    FORMAT, FORMAT_WITHOUT_LOCAL_USER, FORMAT_WITHOUT_SOLE_USER, Identity, LocalUser,
-};
+use crate::record::{FORMAT, FORMAT_WITHOUT_SOLE_USER, Identity, LocalUser};
 
 /// The limits of the pause between two checks of the token's groups.
 const PAUSE_MIN: Duration = Duration::from_secs(5);
@@ -33,8 +31,7 @@ impl MountedFs {
     /// The format that a successor must be able to read.
     pub(crate) fn state_format(&self) -> u32 {
         match self.id_map().map(|it| it.local.is_sole) {
-            None => FORMAT_WITHOUT_LOCAL_USER,
-            Some(false) => FORMAT_WITHOUT_SOLE_USER,
+            None | Some(false) => FORMAT_WITHOUT_SOLE_USER,
             Some(true) => FORMAT,
         }
     }

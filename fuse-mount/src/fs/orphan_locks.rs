@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use cairn_client::LockBinding;
+use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::InodeId;
-use cairn_protocol::{ErrorCode, level};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::MountedFs;
@@ -96,11 +96,7 @@ impl MountedFs {
     async fn renew_orphans(&self, retired: &mut BTreeSet<u64>) {
         let internal = self.client.internal();
         for session in self.orphans() {
-            // Below this level, a mount with a holder takes no delegations.
-            if self.client.feature_level() >= level::V0_4
-                && !retired.contains(&session)
-                && internal.retire_orphan(session).await.is_ok()
-            {
+            if !retired.contains(&session) && internal.retire_orphan(session).await.is_ok() {
                 retired.insert(session);
             }
             if let Err(error) = internal.renew_orphan(session).await

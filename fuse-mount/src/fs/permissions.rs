@@ -110,6 +110,7 @@ impl MountedFs {
     }
 
     /// Changes a mode without a request from the kernel.
+    #[expect(clippy::disallowed_methods, reason = "sent with a Clearance")]
     async fn set_mode(&self, inode: InodeId, mode: u32) -> Outcome<()> {
         let clearance = self.barrier(Publication::NOTHING, &[inode]).await?;
         let change = AttributeChange {

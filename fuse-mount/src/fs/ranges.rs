@@ -113,6 +113,7 @@ impl MountedFs {
 
     /// Copies a range by sharing extents between the files, so that no data moves. A small file is
     /// copied byte by byte if the target is exclusive.
+    #[expect(clippy::disallowed_methods, reason = "sent with a Clearance")]
     pub async fn copy_range(
         &self,
         who: Requester,

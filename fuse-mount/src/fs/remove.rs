@@ -17,6 +17,7 @@ impl MountedFs {
             .await
     }
 
+    #[expect(clippy::disallowed_methods, reason = "sent with a Clearance")]
     pub(crate) async fn unlink_from(
         &self,
         origin: DeletionOrigin,
@@ -107,6 +108,7 @@ impl MountedFs {
     }
 
     /// Removes a file without waiting for the log, which needs its space.
+    #[expect(clippy::disallowed_methods, reason = "sent with a Clearance")]
     async fn unlink_for_space(
         &self,
         origin: DeletionOrigin,
@@ -143,6 +145,7 @@ impl MountedFs {
         self.rmdir_from(DeletionOrigin::plain(), parent, name).await
     }
 
+    #[expect(clippy::disallowed_methods, reason = "sent with a Clearance")]
     pub(crate) async fn rmdir_from(
         &self,
         origin: DeletionOrigin,

@@ -30,6 +30,7 @@ impl MountedFs {
             .await
     }
 
+    #[expect(clippy::disallowed_methods, reason = "sent with a Clearance")]
     pub(crate) async fn rename_from(
         &self,
         origin: DeletionOrigin,
@@ -75,6 +76,7 @@ impl MountedFs {
 
     /// Moves a name and leaves a whiteout under the old one, atomically. overlayfs requires this of
     /// its upper layer.
+    #[expect(clippy::disallowed_methods, reason = "sent with a Clearance")]
     pub async fn rename_with_whiteout(
         &self,
         from: (InodeId, &[u8]),

@@ -87,6 +87,7 @@ impl MountedFs {
     }
 
     /// Sets an attribute.
+    #[expect(clippy::disallowed_methods, reason = "sent with a Clearance")]
     pub async fn set_xattr(
         &self,
         who: Requester,
@@ -159,6 +160,7 @@ impl MountedFs {
     }
 
     /// Removes an attribute.
+    #[expect(clippy::disallowed_methods, reason = "sent with a Clearance")]
     pub async fn remove_xattr(&self, inode: InodeId, name: &[u8]) -> Outcome<()> {
         if is_refused(name) {
             return Err(Errno::EOPNOTSUPP);

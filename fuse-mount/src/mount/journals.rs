@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use anyhow::Context;
 use cairn_protocol::ids::InodeId;
-use cairn_protocol::level;
 use tokio::runtime::Handle;
 
 use super::mountinfo::is_listed;
@@ -70,15 +69,8 @@ pub(super) fn start(
         );
     }
     if writes {
-        match fs.start_journal(&store, user, &config.mountpoint) {
-            Ok(()) if fs.client.feature_level() < level::V0_4 => {
-                tracing::warn!(
-                    "the mount commits at each close until `dfs admin upgrade` raises the feature level to {}",
-                    level::V0_4
-                );
-            }
-            started => started.unwrap_or_else(warn),
-        }
+        fs.start_journal(&store, user, &config.mountpoint)
+            .unwrap_or_else(warn);
     }
     Ok(earlier)
 }

@@ -43,7 +43,6 @@ use anyhow::Context;
 use cairn_client::FileSystem;
 use cairn_daemon::disk::MountEntry;
 use cairn_daemon::{Clock, Tasks};
-use cairn_protocol::level;
 use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
@@ -352,7 +351,7 @@ fn serve(
 
 /// Starts the background tasks. The mount cannot work without any one of them.
 fn start_parts(fs: &Arc<MountedFs>, config: &MountConfig, runtime: &Handle) -> (Tasks, Tasks) {
-    let (delegations, is_held) = (config.delegations, config.takeover.holder.is_some());
+    let delegations = config.delegations;
     let mountpoint = std::path::absolute(&config.mountpoint).unwrap_or_default();
     fs.client
         .internal()
@@ -370,10 +369,6 @@ fn start_parts(fs: &Arc<MountedFs>, config: &MountConfig, runtime: &Handle) -> (
     });
     flusher.component("flusher", |stop| async move {
         if delegations {
-            // Below this level, a recovery could not revoke delegations and keep the locks.
-            while is_held && flusher_fs.client.feature_level() < level::V0_4 {
-                sleep(flusher_fs.keeper_pause()).await;
-            }
             // Runs until the task is killed.
             flusher_fs.run_write_behind().await;
         }

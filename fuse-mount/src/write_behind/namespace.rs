@@ -32,8 +32,6 @@ pub(crate) struct NewInode<'a> {
     pub(crate) target: &'a [u8],
     /// The replication of a file, unless its directory sets one.
     pub(crate) replication: u32,
-    /// The cluster's delegations cover files.
-    pub(crate) is_covered: bool,
     /// The caller opens the file, and will close it.
     pub(crate) opens: bool,
 }
@@ -151,7 +149,7 @@ impl WriteBehind {
         };
         state.own.insert(InodeId(inode), own);
         state.add(new.parent, new.name, named, (now, step));
-        if new.kind == InodeKind::File && new.is_covered {
+        if new.kind == InodeKind::File {
             state.covered.insert(InodeId(attributes.inode));
         }
         if new.kind == InodeKind::Directory {

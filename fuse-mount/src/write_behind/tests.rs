@@ -72,7 +72,6 @@ fn make(write_behind: &WriteBehind, name: &str) -> InodeId {
         rdev: 0,
         target: b"",
         replication: 3,
-        is_covered: true,
         opens: name.starts_with("open"),
     };
     match write_behind.make(permit(), &Default::default(), &new) {

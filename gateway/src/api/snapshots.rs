@@ -106,12 +106,17 @@ pub(super) async fn restore(mut asker: Asker) -> Answer<Json<SnapshotRestore>> {
     let delete = asker.params.flag("delete")?.unwrap_or(false);
     asker.prepare_to_create(&target).await?;
     let options = SnapshotRestoreOptions { delete };
-    let report = asker.fs.restore_snapshot(source, &target, options).await?;
+    let mut report = asker.fs.restore_snapshot(source, &target, options).await?;
+    let is_fatal =
+        |it: &mut cairn_client::Error| !matches!(it, cairn_client::Error::Refused { .. });
+    if let Some(fatal) = report.failures.pop_if(is_fatal) {
+        return Err(fatal.into());
+    }
     let errors = report.failures.iter().take(ERRORS_MAX);
     Ok(Json(SnapshotRestore {
-        restored: report.restored,
+        restored: report.restored(),
         unchanged: report.unchanged,
-        deleted: report.removed,
+        deleted: report.count(cairn_client::SnapshotRestoreAction::Deleted),
         failed: report.failures.len() as u64,
         errors: errors.map(ToString::to_string).collect(),
     }))

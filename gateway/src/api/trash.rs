@@ -147,11 +147,13 @@ pub(super) async fn restore(asker: Asker) -> Answer<Json<Restored>> {
         .has("to")
         .then(|| asker.path("to"))
         .transpose()?;
-    let mut options = TrashRestoreOptions::default();
-    options.filter = filter(&asker).await?;
-    options.to = to.map(Place::from);
-    options.dry_run = asker.params.flag("dry_run")?.unwrap_or(false);
-    let report = asker.fs.restore_trash_with(path, &options).await?;
+    let options = TrashRestoreOptions {
+        filter: filter(&asker).await?,
+        to: to.map(Place::from),
+        dry_run: asker.params.flag("dry_run")?.unwrap_or(false),
+        ..TrashRestoreOptions::default()
+    };
+    let report = asker.fs.restore_trash(path, &options).await?;
     let errors = report.errors.iter().take(ERRORS_MAX);
     Ok(Json(Restored {
         restored: report.restored.len() as u64,

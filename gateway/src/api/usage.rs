@@ -65,7 +65,7 @@ pub(super) struct Usage {
 pub(super) async fn usage(asker: Asker) -> Answer<Json<Usage>> {
     let path = normalise(&asker.path("path")?)?;
     let Some(usage) = asker.fs.usage(&path, true).await? else {
-        let error = "totals need feature level 6, and a count of all files after the upgrade";
+        let error = "the cluster is still counting its files after an upgrade";
         return Err(Problem::new(ErrorCode::NotSupported, error));
     };
     let largest = usage.largest.iter();

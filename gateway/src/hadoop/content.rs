@@ -1,11 +1,11 @@
 //! Create, append, truncate and concat, and the write leases that they respect.
 
 use cairn_client::{Error, Place, WriteOptions};
+use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::{Attributes, InodeKind};
 use cairn_protocol::messages::lease::SOFT_LIMIT;
 use cairn_protocol::messages::operation::IfExists;
-use cairn_protocol::{ErrorCode, level};
 use md5::{Digest, Md5};
 
 use super::{Exception, Refusal, Result, User, shown};
@@ -41,13 +41,6 @@ impl User {
             let message = format!(
                 "Specified block size {} is less than configured minimum value gateway.hdfs_block_size_min={least}",
                 block_size.cast_signed()
-            );
-            return Err(Refusal::new(Exception::Io, message));
-        }
-        // Older gateways could not read such blocks.
-        if !block_size.is_multiple_of(512) && self.fs.feature_level() < level::HADOOP {
-            let message = format!(
-                "Specified block size {block_size} is not a multiple of 512, which needs feature level 11"
             );
             return Err(Refusal::new(Exception::Io, message));
         }
@@ -170,7 +163,7 @@ impl User {
             return Err(Refusal::new(Exception::HadoopIllegalArgument, message));
         }
         let cut = self
-            .single_step()
+            .step(0)
             .respecting_leases()
             .truncate(self.place(path), size)
             .await;

@@ -4,7 +4,7 @@
 //! Hadoop's striped protocol.
 
 use cairn_client::{Code, EffectivePolicy, InodeKind, Layout, StorageClass, StoragePolicy};
-use cairn_protocol::{ErrorCode, level};
+use cairn_protocol::ErrorCode;
 
 use super::policies::WRITE;
 use super::{Exception, Refusal, Result, User, shown};
@@ -42,7 +42,7 @@ pub(crate) fn policy_id(code: Code) -> u32 {
     }
 }
 
-fn parse_policy(name: &str) -> Result<Code> {
+pub(crate) fn parse_policy(name: &str) -> Result<Code> {
     name.parse::<Code>().map_err(|failure| {
         let message = format!(
             "Policy '{name:.100}' does not match any enabled erasure coding policies: {}",
@@ -53,23 +53,9 @@ fn parse_policy(name: &str) -> Result<Code> {
 }
 
 impl User {
-    pub(crate) fn has_erasure_coding(&self) -> bool {
-        self.fs.feature_level() >= level::STORAGE
-    }
-
     pub(crate) fn erasure_coding_policies(&self) -> Vec<Code> {
         let codes = (2..=12).flat_map(|data| (1..=4).map(move |parity| Code { data, parity }));
-        codes
-            .filter(|code| self.has_erasure_coding() && code.check().is_ok())
-            .collect()
-    }
-
-    /// Fails unless the policy can be set.
-    pub(crate) fn enabled_policy(&self, name: &str) -> Result<Code> {
-        let code = parse_policy(name)?;
-        self.has_erasure_coding()
-            .then_some(code)
-            .ok_or_else(needs_upgrade)
+        codes.filter(|code| code.check().is_ok()).collect()
     }
 
     /// The code that the path's data has or will be converted to. `None` means replication.
@@ -99,10 +85,6 @@ impl User {
                     && policy == old.policy.unwrap_or(default) =>
             {
                 Ok(())
-            }
-            // MapReduce sets `replication` for every job, also before the cluster is upgraded.
-            Err(error) if error.code() == ErrorCode::NotSupported => {
-                code.map_or(Ok(()), |_| Err(needs_upgrade()))
             }
             result => result.map_err(|error| self.fail(error)),
         }
@@ -147,19 +129,8 @@ impl User {
         Err(Refusal::new(for_file, message))
     }
 
-    /// An older leader has no policies.
     async fn effective_policy(&self, path: &[u8]) -> Result<EffectivePolicy> {
-        match self.fs.storage_policy(path).await {
-            Err(error) if error.code() == ErrorCode::NotSupported => Ok(EffectivePolicy::default()),
-            result => result.map_err(|error| self.fail(error)),
-        }
+        let found = self.fs.storage_policy(path).await;
+        found.map_err(|error| self.fail(error))
     }
-}
-
-fn needs_upgrade() -> Refusal {
-    let message = format!(
-        "Erasure coding needs feature level {}: upgrade every node, then run `dfs admin upgrade`",
-        level::STORAGE
-    );
-    Refusal::new(Exception::HadoopIllegalArgument, message)
 }

@@ -1,10 +1,11 @@
 //! Creating, moving and removing names.
 
 use cairn_client::{Error, FileSystem, normalise};
+use cairn_client::{base_name, parent};
+use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::common::InodeKind;
 use cairn_protocol::messages::operation::RenameMode;
 use cairn_protocol::snapshot::DIRECTORY_NAME;
-use cairn_protocol::{ErrorCode, level};
 
 use super::{Exception, Refusal, ReservedPath, Result, User, shown};
 
@@ -144,10 +145,7 @@ impl User {
 
     /// A step of a rename. HDFS moves a directory without write permission on it.
     fn renaming(&self, step: u8) -> FileSystem {
-        match self.fs.feature_level() >= level::HADOOP {
-            true => self.step(step).with_inherited_group(),
-            false => self.step(step),
-        }
+        self.step(step).with_inherited_group()
     }
 
     /// Fails if either path of a rename leads through a file.
@@ -278,19 +276,6 @@ fn not_empty(path: &[u8]) -> Refusal {
     )
 }
 
-/// The root is its own parent.
-fn parent(path: &[u8]) -> Vec<u8> {
-    let mut normal = normalise(path).unwrap_or_else(|_| path.to_vec());
-    normal.truncate(
-        normal
-            .iter()
-            .rposition(|&byte| byte == b'/')
-            .unwrap_or(0)
-            .max(1),
-    );
-    normal
-}
-
 /// Whether the name is where it is to go already, by the paths alone, as in HDFS. That is a success there.
 fn is_there(path: &[u8], name: &[u8], destination: &[u8], into: bool) -> bool {
     let normal = |path| normalise(path).unwrap_or_default();
@@ -317,8 +302,7 @@ fn is_a_plain_no(error: &Error) -> bool {
 /// The last component of a path; `None` for the root.
 fn last_name(path: &[u8]) -> Option<Vec<u8>> {
     let normal = normalise(path).ok()?;
-    let name = normal.rsplit(|&byte| byte == b'/').next()?;
-    (!name.is_empty()).then(|| name.to_vec())
+    Some(base_name(&normal)).filter(|it| !it.is_empty())
 }
 
 #[cfg(test)]

@@ -206,8 +206,7 @@ impl User {
                 return Ok(None);
             }
             found = self.fs.stat(InodeId(found.parent)).await?;
-            let slash = path.iter().rposition(|&byte| byte == b'/');
-            path.truncate(slash.unwrap_or(0).max(1));
+            path = cairn_client::parent(&path);
         }
         Ok(Some((path, found)))
     }

@@ -1,11 +1,11 @@
 //! Snapshots, with Hadoop's answers and exceptions.
 
 use cairn_client::{Attributes, Error, InodeId, SnapshotPeriod, Subject, join, normalise};
+use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::common::InodeKind;
 use cairn_protocol::snapshot::{
     DIRECTORY_NAME, DIRECTORY_SLOT, SNAPSHOTS_PER_DIRECTORY_MAX, live_inode, slot,
 };
-use cairn_protocol::{ErrorCode, level};
 use jiff::Timestamp;
 
 use super::{Exception, FileStatus, Refusal, Result, User, shown};
@@ -220,16 +220,8 @@ impl User {
     pub(crate) async fn snapshottable_directories(
         &self,
     ) -> Result<Option<Vec<SnapshottableStatus>>> {
-        let found = match self.fs.snapshottable_directories().await {
-            // Namenodes of an earlier version do not know the query.
-            Err(error)
-                if error.code() == ErrorCode::NotSupported
-                    && self.fs.feature_level() < level::SNAPSHOTS =>
-            {
-                return Ok(None);
-            }
-            found => found.map_err(|error| self.fail(error))?,
-        };
+        let found = self.fs.snapshottable_directories().await;
+        let found = found.map_err(|error| self.fail(error))?;
         if found.is_empty() {
             let all = self.gateway_fs.snapshottable_directories().await;
             return Ok((!all.map_err(|error| self.fail(error))?.is_empty()).then(Vec::new));

@@ -26,12 +26,11 @@ impl User {
             && let Some(reason) = cannot_write(&status)
             && !self
                 .gateway_fs
-                .internal()
-                .space()
+                .space_report()
                 .await
                 .is_ok_and(|it| it.is_reclaiming)
         {
-            return Err(Refusal::new(Exception::Io, reason));
+            return Err(Refusal::new(Exception::Io, reason.to_string()));
         }
         Ok(())
     }

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use cairn_client::{Error, FileSystem, InodeId, Subject};
 use cairn_daemon::users::Users;
-use cairn_protocol::level;
 use cairn_protocol::messages::common::{Attributes, Caller};
 use md5::{Digest, Md5};
 
@@ -67,7 +66,7 @@ impl User {
 
     /// The file system for one mutation of the request. A retry gets the first outcome of each step,
     /// so an operation repeats exactly if its steps depend on nothing but those outcomes.
-    pub(super) fn step(&self, number: u8) -> FileSystem {
+    pub(crate) fn step(&self, number: u8) -> FileSystem {
         match self.request_key {
             Some(key) => self.fs.with_request_key(
                 Md5::new()
@@ -80,37 +79,21 @@ impl User {
         }
     }
 
-    /// The only step of a truncation or a lease recovery. Older leaders refuse a key for these.
-    pub(crate) fn single_step(&self) -> FileSystem {
-        match self.fs.feature_level() >= level::HADOOP {
-            true => self.step(0),
-            false => self.fs.clone(),
-        }
-    }
-
     /// The user with a umask, and the mode to create with. Hadoop sends the mode both with and
     /// without its umask, which does not apply below a default ACL; only the namenode knows of one.
     pub(crate) fn creating(&self, masked: u32, unmasked: Option<u32>) -> (Self, u32) {
         // The owner needs its rights to parents that are made on the way.
         // Java's umask also clears the sticky bit.
-        let maskable = if self.fs.feature_level() >= level::HADOOP {
-            0o1077
-        } else {
-            0o077
-        };
-        let taken = unmasked.unwrap_or(masked) & !masked & maskable;
+        let taken = unmasked.unwrap_or(masked) & !masked & 0o1077;
         let mut user = self.clone();
         user.caller.umask = (taken | (taken & 0o044) >> 2) & !masked;
         user.fs = self.fs_with_hdfs_rules().on_behalf_of(user.caller.clone());
         (user, masked | taken)
     }
 
-    /// The file system with HDFS's rules for groups, parents, renames and times, where the cluster has them.
+    /// The file system with HDFS's rules for groups, parents, renames and times.
     pub(super) fn fs_with_hdfs_rules(&self) -> FileSystem {
-        match self.fs.feature_level() >= level::HDFS {
-            true => self.fs.with_inherited_group(),
-            false => self.fs.clone(),
-        }
+        self.fs.with_inherited_group()
     }
 
     pub(crate) async fn stat(&self, path: &[u8]) -> Result<Attributes> {

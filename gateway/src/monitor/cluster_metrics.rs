@@ -7,8 +7,8 @@ mod mirrors;
 mod optional_gauge;
 
 use cairn_client::{
-    BackgroundStatus, Mirror, Safety, SpaceBreakdown, has_quorum, is_almost_full,
-    verdict_with_background,
+    BackgroundStatus, FindingCode, Health, Mirror, Severity, SpaceBreakdown, has_quorum,
+    is_almost_full,
 };
 use cairn_daemon::telemetry::Metrics as Registry;
 use cairn_protocol::level;
@@ -26,12 +26,34 @@ use self::mirrors::MirrorMetrics;
 use self::optional_gauge::OptionalGauge;
 use crate::monitor::expiry::ExpiryCounts;
 use crate::monitor::lookout::SpaceSample;
-use crate::status::is_unsound;
+
+/// An answer of the leader.
+struct Report<'a> {
+    status: &'a StatusReply,
+    space: &'a SpaceSample,
+    stored: SpaceBreakdown,
+}
+
+/// Extracts a gauge's value.
+type Figure = fn(&Report) -> u64;
+
+impl Report<'_> {
+    fn datanodes(&self, which: fn(&DatanodeStatus) -> bool) -> u64 {
+        self.status.datanodes.iter().filter(|it| which(it)).count() as u64
+    }
+
+    fn volumes(&self, which: fn(&VolumeReport) -> bool) -> u64 {
+        let volumes = self.status.datanodes.iter().flat_map(|it| &it.volumes);
+        volumes.filter(|it| which(it)).count() as u64
+    }
+}
 
 /// Handles of the gauges. They keep what was seen last while the cluster does not answer; `answers` says whether it does.
 /// A gauge is exported only once its value is known.
 #[derive(Debug)]
 pub(crate) struct ClusterMetrics {
+    figures: Vec<(OptionalGauge, Figure)>,
+    findings: GaugeSet,
     background: BackgroundMetrics,
     clients: ClientMetrics,
     mirrors: MirrorMetrics,
@@ -40,45 +62,9 @@ pub(crate) struct ClusterMetrics {
     expiry_overdue: OptionalGauge,
     answers: OptionalGauge,
     safety: OptionalGauge,
-    files: OptionalGauge,
-    sessions: OptionalGauge,
-    term: OptionalGauge,
-    chunks: OptionalGauge,
-    under_replicated: OptionalGauge,
-    unavailable: OptionalGauge,
-    lossy: OptionalGauge,
-    copies_running: OptionalGauge,
-    live_bytes: OptionalGauge,
-    stored_bytes: OptionalGauge,
-    file_bytes: OptionalGauge,
-    open_bytes: OptionalGauge,
-    trash_bytes: OptionalGauge,
-    snapshot_bytes: OptionalGauge,
-    held_bytes: OptionalGauge,
-    unused_bytes: OptionalGauge,
-    capacity_bytes: OptionalGauge,
-    used_bytes: OptionalGauge,
-    available_bytes: OptionalGauge,
-    datanodes: OptionalGauge,
-    datanodes_dead: OptionalGauge,
-    datanodes_away: OptionalGauge,
-    datanodes_full: OptionalGauge,
-    volumes_failed: OptionalGauge,
-    volumes_hanging: OptionalGauge,
     namenodes: OptionalGauge,
     namenodes_silent: OptionalGauge,
-    namenodes_disk_low: OptionalGauge,
     namenode_unsound: GaugeSet,
-    level: OptionalGauge,
-    level_supported: OptionalGauge,
-    last_backup: OptionalGauge,
-    holds: OptionalGauge,
-    held: OptionalGauge,
-    held_unavailable: OptionalGauge,
-    paused: OptionalGauge,
-    recovering: OptionalGauge,
-    datanodes_refused: OptionalGauge,
-    datanodes_ahead: OptionalGauge,
     certificate_expiry: OptionalGauge,
 }
 
@@ -91,7 +77,199 @@ impl ClusterMetrics {
         let gauges = |noun: &str, unit: &str, help: &str| {
             GaugeSet::new(registry.gauges(&format!("cluster_{noun}"), unit, help))
         };
+        let figure = |noun, unit, help, figure: Figure| (gauge(noun, unit, help), figure);
+        let figures = vec![
+            figure("files", "", "Files", |it| it.status.counts.files),
+            figure("sessions", "", "Client sessions", |it| {
+                it.status.session_count
+            }),
+            figure("term", "", "Raft term: grows with each election", |it| {
+                it.status.term
+            }),
+            figure("chunks", "", "Chunks", |it| it.status.counts.chunks),
+            figure(
+                "chunks_under_replicated",
+                "",
+                "Chunks with fewer live replicas than their replication factor",
+                |it| it.status.counts.chunks_under_replicated,
+            ),
+            figure(
+                "chunks_unavailable",
+                "",
+                "Chunks with no live replica",
+                |it| it.status.counts.chunks_unavailable,
+            ),
+            figure(
+                "chunks_lossy",
+                "",
+                "Chunks with committed bytes that no replica holds",
+                |it| it.status.counts.chunks_lossy,
+            ),
+            figure("copies_running", "", "Replica copies in progress", |it| {
+                it.status.counts.copies_running
+            }),
+            figure(
+                "live",
+                "bytes",
+                "Distinct bytes that files, the trash and snapshots use",
+                |it| it.status.counts.live_bytes,
+            ),
+            figure(
+                "stored",
+                "bytes",
+                "Bytes before replication: the sum of file, open, trash, snapshot, held and unused bytes",
+                |it| it.status.counts.chunk_bytes,
+            ),
+            figure("file", "bytes", "Bytes that live files use", |it| {
+                it.stored.file_bytes
+            }),
+            figure(
+                "open",
+                "bytes",
+                "Bytes of deleted files that are still open, and of uploads",
+                |it| it.stored.open_bytes,
+            ),
+            figure(
+                "trash",
+                "bytes",
+                "Bytes that files in the trash use, and no live file",
+                |it| it.stored.trash_bytes,
+            ),
+            figure("snapshot", "bytes", "Bytes that only snapshots use", |it| {
+                it.stored.snapshot_bytes
+            }),
+            figure(
+                "held",
+                "bytes",
+                "Bytes that are kept only for backups",
+                |it| it.stored.held_bytes,
+            ),
+            figure(
+                "unused",
+                "bytes",
+                "Bytes that are unused and not yet reclaimed",
+                |it| it.stored.unused_bytes,
+            ),
+            figure("capacity", "bytes", "Capacity of all volumes", |it| {
+                it.space.capacity_bytes
+            }),
+            figure("used", "bytes", "Bytes of all replicas", |it| {
+                it.space.used_bytes
+            }),
+            figure(
+                "available",
+                "bytes",
+                "Bytes available on the volumes of live datanodes",
+                |it| it.space.available_bytes,
+            ),
+            figure("datanodes", "", "Registered datanodes", |it| {
+                it.status.datanodes.len() as u64
+            }),
+            figure(
+                "datanodes_dead",
+                "",
+                "Dead datanodes, except those in maintenance or decommissioned",
+                |it| it.datanodes(|one| !one.alive && !is_let_go(one) && !is_unreachable(one)),
+            ),
+            figure(
+                "datanodes_away",
+                "",
+                "Datanodes in maintenance that send no heartbeats",
+                |it| {
+                    it.datanodes(|one| !one.alive && one.state() == DatanodeAdminState::Maintenance)
+                },
+            ),
+            figure(
+                "datanodes_full",
+                "",
+                "Datanodes that are almost full and accept no new data",
+                |it| it.datanodes(is_almost_full),
+            ),
+            figure(
+                "volumes_failed",
+                "",
+                "Volumes taken out of service after a failure",
+                |it| it.volumes(|one| one.failed),
+            ),
+            figure(
+                "volumes_hanging",
+                "",
+                "Volumes whose disks do not respond",
+                |it| it.volumes(|one| one.hanging),
+            ),
+            figure(
+                "namenodes_disk_low",
+                "",
+                "Namenodes whose free disk space is below their reserve",
+                |it| {
+                    it.status
+                        .namenodes
+                        .iter()
+                        .filter(|one| one.disk_low)
+                        .count() as u64
+                },
+            ),
+            figure("level", "", "Feature level of the cluster", |it| {
+                level::reported(it.status.level).into()
+            }),
+            figure(
+                "level_supported",
+                "",
+                "Highest feature level that all nodes are known to support",
+                |it| supported_level(it.status).into(),
+            ),
+            figure(
+                "last_backup_timestamp",
+                "seconds",
+                "When the last complete backup began, in Unix time; 0 if there was none",
+                |it| it.status.last_backup_ms / 1000,
+            ),
+            figure(
+                "holds",
+                "",
+                "Backups whose chunks are kept from deletion",
+                |it| it.status.holds.len() as u64,
+            ),
+            figure(
+                "chunks_held",
+                "",
+                "Unused chunks that are kept for a backup",
+                |it| it.status.counts.chunks_held,
+            ),
+            figure(
+                "chunks_held_unavailable",
+                "",
+                "Chunks that are kept for a backup and have no live replica",
+                |it| it.status.counts.chunks_held_unavailable,
+            ),
+            figure(
+                "paused",
+                "",
+                "1 while deletion, repair and balancing are paused",
+                |it| it.status.paused.into(),
+            ),
+            figure(
+                "recovering",
+                "",
+                "1 while the cluster is in recovery, and therefore read-only",
+                |it| it.status.recovery.is_some().into(),
+            ),
+            figure(
+                "datanodes_refused",
+                "",
+                "Datanode processes that the leader refused to register in the last minutes",
+                |it| it.status.refused.len() as u64,
+            ),
+            figure(
+                "datanodes_ahead",
+                "",
+                "Datanodes with chunks that are newer than the metadata",
+                |it| it.datanodes(|one| one.is_ahead),
+            ),
+        ];
         Self {
+            figures,
+            findings: gauges("finding", "", "How many things a finding of dfs status concerns, or 0, by code"),
             background: BackgroundMetrics::new(registry),
             clients: ClientMetrics::new(registry),
             mirrors: MirrorMetrics::new(registry),
@@ -120,136 +298,16 @@ impl ClusterMetrics {
                 "",
                 "Cluster health: 0 ok, 1 degraded, 2 some data cannot be read or changed",
             ),
-            files: gauge("files", "", "Files"),
-            sessions: gauge("sessions", "", "Client sessions"),
-            term: gauge("term", "", "Raft term: grows with each election"),
-            chunks: gauge("chunks", "", "Chunks"),
-            under_replicated: gauge(
-                "chunks_under_replicated",
-                "",
-                "Chunks with fewer live replicas than their replication factor",
-            ),
-            unavailable: gauge("chunks_unavailable", "", "Chunks with no live replica"),
-            lossy: gauge(
-                "chunks_lossy",
-                "",
-                "Chunks with committed bytes that no replica holds",
-            ),
-            copies_running: gauge("copies_running", "", "Replica copies in progress"),
-            live_bytes: gauge(
-                "live",
-                "bytes",
-                "Distinct bytes that files, the trash and snapshots use",
-            ),
-            stored_bytes: gauge(
-                "stored",
-                "bytes",
-                "Bytes before replication: the sum of file, open, trash, snapshot, held and unused bytes",
-            ),
-            file_bytes: gauge("file", "bytes", "Bytes that live files use"),
-            open_bytes: gauge(
-                "open",
-                "bytes",
-                "Bytes of deleted files that are still open, and of uploads",
-            ),
-            trash_bytes: gauge(
-                "trash",
-                "bytes",
-                "Bytes that files in the trash use, and no live file",
-            ),
-            snapshot_bytes: gauge("snapshot", "bytes", "Bytes that only snapshots use"),
-            held_bytes: gauge("held", "bytes", "Bytes that are kept only for backups"),
-            unused_bytes: gauge(
-                "unused",
-                "bytes",
-                "Bytes that are unused and not yet reclaimed",
-            ),
-            capacity_bytes: gauge("capacity", "bytes", "Capacity of all volumes"),
-            used_bytes: gauge("used", "bytes", "Bytes of all replicas"),
-            available_bytes: gauge(
-                "available",
-                "bytes",
-                "Bytes available on the volumes of live datanodes",
-            ),
-            datanodes: gauge("datanodes", "", "Registered datanodes"),
-            datanodes_dead: gauge(
-                "datanodes_dead",
-                "",
-                "Dead datanodes, except those in maintenance or decommissioned",
-            ),
-            datanodes_away: gauge(
-                "datanodes_away",
-                "",
-                "Datanodes in maintenance that send no heartbeats",
-            ),
-            datanodes_full: gauge(
-                "datanodes_full",
-                "",
-                "Datanodes that are almost full and accept no new data",
-            ),
-            volumes_failed: gauge(
-                "volumes_failed",
-                "",
-                "Volumes taken out of service after a failure",
-            ),
-            volumes_hanging: gauge("volumes_hanging", "", "Volumes whose disks do not respond"),
             namenodes: gauge("namenodes", "", "Namenodes"),
             namenodes_silent: gauge(
                 "namenodes_silent",
                 "",
                 "Namenodes that the leader cannot reach",
             ),
-            namenodes_disk_low: gauge(
-                "namenodes_disk_low",
-                "",
-                "Namenodes whose free disk space is below their reserve",
-            ),
             namenode_unsound: gauges(
                 "namenode_unsound",
                 "",
                 "1 if a namenode reports a fault, lags or is unreachable, by namenode",
-            ),
-            level: gauge("level", "", "Feature level of the cluster"),
-            level_supported: gauge(
-                "level_supported",
-                "",
-                "Highest feature level that all nodes are known to support",
-            ),
-            last_backup: gauge(
-                "last_backup_timestamp",
-                "seconds",
-                "When the last complete backup began, in Unix time; 0 if there was none",
-            ),
-            holds: gauge("holds", "", "Backups whose chunks are kept from deletion"),
-            held: gauge(
-                "chunks_held",
-                "",
-                "Unused chunks that are kept for a backup",
-            ),
-            held_unavailable: gauge(
-                "chunks_held_unavailable",
-                "",
-                "Chunks that are kept for a backup and have no live replica",
-            ),
-            paused: gauge(
-                "paused",
-                "",
-                "1 while deletion, repair and balancing are paused",
-            ),
-            recovering: gauge(
-                "recovering",
-                "",
-                "1 while the cluster is in recovery, and therefore read-only",
-            ),
-            datanodes_refused: gauge(
-                "datanodes_refused",
-                "",
-                "Datanode processes that the leader refused to register in the last minutes",
-            ),
-            datanodes_ahead: gauge(
-                "datanodes_ahead",
-                "",
-                "Datanodes with chunks that are newer than the metadata",
             ),
             certificate_expiry: gauge(
                 "certificate_expiry_timestamp",
@@ -262,7 +320,19 @@ impl ClusterMetrics {
     /// The cluster did not answer.
     pub(crate) fn silent(&self) {
         self.answers.set(0);
-        self.safety.set(2);
+        self.set_health(&Health::without_answer(""));
+    }
+
+    fn set_health(&self, health: &Health) {
+        self.safety.set(match health.severity() {
+            Severity::Notice => 0,
+            Severity::Warning => 1,
+            Severity::Error => 2,
+        });
+        let absent = FindingCode::ALL.iter().map(|&code| (code, 0));
+        let counts = absent.chain(health.findings.iter().map(|it| (it.code, it.count)));
+        self.findings
+            .set(counts.map(|(code, count)| ([("code", code.name().to_owned())], count)));
     }
 
     pub(crate) fn seen(
@@ -276,61 +346,22 @@ impl ClusterMetrics {
         self.namenodes.set(status.namenodes.len() as u64);
         self.namenodes_silent.set(silent as u64);
         self.set_unsound(&status.namenodes);
-        // What members know by themselves is no answer of the cluster: who lives, and what is at risk, stays as it was heard last.
-        if status.local || !has_quorum(status) {
-            return self.silent();
+        self.set_health(&Health::of(status, background));
+        self.answers.set(has_quorum(status).into());
+        // What members know by themselves is no answer of the cluster: the figures stay as they were heard last.
+        if !has_quorum(status) {
+            return;
         }
-        self.answers.set(1);
-        let counts = &status.counts;
-        let datanodes = &status.datanodes;
-        // Who is away on purpose wakes nobody.
-        let dead = datanodes.iter().filter(|one| !one.alive && !is_let_go(one));
-        let dead = dead.filter(|one| !is_unreachable(one)).count();
-        let away = datanodes.iter().filter(|one| !one.alive);
-        let away = away.filter(|one| one.state() == DatanodeAdminState::Maintenance);
-        let full = datanodes.iter().filter(|one| is_almost_full(one)).count();
-        let volumes = |which: fn(&VolumeReport) -> bool| {
-            let volumes = datanodes.iter().flat_map(|one| &one.volumes);
-            volumes.filter(|volume| which(volume)).count() as u64
+        let report = Report {
+            status,
+            space,
+            stored,
         };
-        let low = status.namenodes.iter().filter(|one| one.disk_low).count();
-        let verdict = verdict_with_background(status, background);
-        self.safety.set(match verdict.safety {
-            Safety::Safe => 0,
-            Safety::Warned => 1,
-            Safety::Bad => 2,
-        });
-        for (gauge, number) in [
-            (&self.files, counts.files),
-            (&self.sessions, status.session_count),
-            (&self.term, status.term),
-            (&self.chunks, counts.chunks),
-            (&self.under_replicated, counts.chunks_under_replicated),
-            (&self.unavailable, counts.chunks_unavailable),
-            (&self.lossy, counts.chunks_lossy),
-            (&self.copies_running, counts.copies_running),
-            (&self.live_bytes, counts.live_bytes),
-            (&self.stored_bytes, counts.chunk_bytes),
-            (&self.file_bytes, stored.file_bytes),
-            (&self.open_bytes, stored.open_bytes),
-            (&self.trash_bytes, stored.trash_bytes),
-            (&self.snapshot_bytes, stored.snapshot_bytes),
-            (&self.held_bytes, stored.held_bytes),
-            (&self.unused_bytes, stored.unused_bytes),
-            (&self.capacity_bytes, space.capacity_bytes),
-            (&self.used_bytes, space.used_bytes),
-            (&self.available_bytes, space.available_bytes),
-            (&self.datanodes, datanodes.len() as u64),
-            (&self.datanodes_dead, dead as u64),
-            (&self.datanodes_away, away.count() as u64),
-            (&self.datanodes_full, full as u64),
-            (&self.volumes_failed, volumes(|one| one.failed)),
-            (&self.volumes_hanging, volumes(|one| one.hanging)),
-            (&self.namenodes_disk_low, low as u64),
-        ] {
-            gauge.set(number);
+        for (gauge, figure) in &self.figures {
+            gauge.set(figure(&report));
         }
-        self.set_maintenance(status);
+        let expiry = earliest_expiry_ms(status).map(|ms| ms / 1000);
+        self.certificate_expiry.set_optional(expiry);
         self.background.set(background);
         self.clients.set(background);
     }
@@ -354,26 +385,11 @@ impl ClusterMetrics {
         self.mirrors.set(mirrors, now_ms);
     }
 
-    fn set_maintenance(&self, status: &StatusReply) {
-        let ahead = status.datanodes.iter().filter(|one| one.is_ahead).count();
-        self.level.set(level::reported(status.level).into());
-        self.level_supported.set(supported_level(status).into());
-        self.last_backup.set(status.last_backup_ms / 1000);
-        self.holds.set(status.holds.len() as u64);
-        self.held.set(status.counts.chunks_held);
-        self.held_unavailable
-            .set(status.counts.chunks_held_unavailable);
-        self.paused.set(status.paused.into());
-        self.recovering.set(status.recovery.is_some().into());
-        self.datanodes_refused.set(status.refused.len() as u64);
-        self.datanodes_ahead.set(ahead as u64);
-        let expiry = earliest_expiry_ms(status).map(|ms| ms / 1000);
-        self.certificate_expiry.set_optional(expiry);
-    }
-
     fn set_unsound(&self, namenodes: &[NamenodeStatus]) {
-        let series =
-            |it: &NamenodeStatus| ([("namenode", it.address.clone())], is_unsound(it).into());
+        let series = |it: &NamenodeStatus| {
+            let is_unsound = !it.fault.is_empty() || it.lagging || !it.reachable;
+            ([("namenode", it.address.clone())], is_unsound.into())
+        };
         self.namenode_unsound.set(namenodes.iter().map(series));
     }
 }

@@ -6,7 +6,6 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use cairn_client::Error;
-use cairn_protocol::level;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -73,18 +72,16 @@ impl ExpiryWatch {
 
 async fn poll(monitor: &Monitor) -> Result<ExpiryCounts, Error> {
     let (fs, mut counts) = (monitor.fs().await?, ExpiryCounts::default());
-    if fs.feature_level() >= level::V0_4 {
-        for status in fs.internal().list_expiry(0..=u64::MAX).await? {
-            let is_suspended = !status.suspension.is_empty();
-            counts.all += 1;
-            counts.suspended += u32::from(is_suspended);
-            counts.overdue += u32::from(status.is_overdue && !is_suspended);
-        }
-        if monitor.leads().is_some() {
-            monitor
-                .cluster_metrics()
-                .set_backup_jobs(&fs.internal().backup_jobs().await?);
-        }
+    for status in fs.internal().list_expiry(0..=u64::MAX).await? {
+        let is_suspended = !status.suspension.is_empty();
+        counts.all += 1;
+        counts.suspended += u32::from(is_suspended);
+        counts.overdue += u32::from(status.is_overdue && !is_suspended);
+    }
+    if monitor.leads().is_some() {
+        monitor
+            .cluster_metrics()
+            .set_backup_jobs(&fs.internal().backup_jobs().await?);
     }
     Ok(counts)
 }

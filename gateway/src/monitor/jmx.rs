@@ -8,7 +8,7 @@ use axum::Json;
 use axum::extract::Request;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use cairn_client::{has_quorum, verdict};
+use cairn_client::{Health, has_quorum};
 use cairn_protocol::messages::admin::{DatanodeAdminState, DatanodeStatus, StatusReply};
 use cairn_protocol::messages::datanode::VolumeSpace;
 use serde_json::{Map, Value, json};
@@ -169,7 +169,7 @@ fn into_safe_mode(bean: &mut Map<String, Value>, status: &StatusReply) {
     bean.entry("FSState")
         .and_modify(|state| *state = "safeMode".into());
     bean.entry("Safemode")
-        .and_modify(|why| *why = verdict(status).text.into());
+        .and_modify(|why| *why = Health::of(status, None).summary().into());
 }
 
 fn name_node_status(leads: bool, secured: bool, own: &str) -> Value {

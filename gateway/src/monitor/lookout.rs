@@ -6,13 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_client::{
-    BackgroundStatus, Error, Mirror, Safety, SpaceBreakdown, cannot_write, datanodes_in_service,
-    has_quorum, is_almost_full, is_awaited, note_answers, verdict_with_background,
+    BackgroundStatus, Error, FindingCode, Health, Mirror, Severity, SpaceBreakdown,
+    datanodes_in_service, is_awaited, note_answers,
 };
 use cairn_protocol::ErrorCode;
-use cairn_protocol::messages::admin::{
-    DatanodeAdminState, DatanodeStatus, NamenodeStatus, StatusReply,
-};
+use cairn_protocol::messages::admin::{DatanodeAdminState, DatanodeStatus, StatusReply};
 use cairn_protocol::messages::datanode::VolumeSpace;
 use serde::Serialize;
 use tokio::sync::Mutex;
@@ -23,7 +21,6 @@ use utoipa::ToSchema;
 use super::{Monitor, cluster_status};
 use crate::error::GatewayError;
 use crate::monitor::traffic::{TrafficHistory, TrafficSample};
-use crate::status::is_unsound;
 
 /// What was seen so lately is not asked for again.
 const FRESH: Duration = Duration::from_millis(900);
@@ -53,25 +50,6 @@ pub(crate) struct SpaceSample {
     pub(crate) capacity_bytes: u64,
     pub(crate) used_bytes: u64,
     pub(crate) available_bytes: u64,
-}
-
-/// What can be wrong, in the order in which the verdict tells it.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Trouble {
-    Silence,
-    NoQuorum,
-    /// The leader does not know yet what is wrong.
-    NewLeader,
-    Unavailable,
-    Lost,
-    ReadOnly,
-    Lacking,
-    DatanodeAway,
-    NamenodeAway,
-    Disk,
-    Full,
-    Other,
-    None,
 }
 
 #[derive(Clone, Copy)]
@@ -145,7 +123,10 @@ struct Seen {
     /// When the poll began that ended at `at`.
     asked_at: Option<Instant>,
     failure: Option<String>,
-    troubles: BTreeMap<Trouble, Since>,
+    /// When each current finding appeared.
+    findings: BTreeMap<FindingCode, Since>,
+    /// When the worst finding appeared, or the last one ended.
+    since: Option<Since>,
     peaks: Peaks,
     /// When balancing was last seen.
     balanced_at: Option<Instant>,
@@ -282,33 +263,40 @@ impl Seen {
         self.at = Some(now);
         let of_leader = status.as_ref().ok().filter(|status| !status.local);
         self.traffic.record(of_leader, now_ms);
-        let mut troubles = match status {
+        let health = match status {
             Ok(status) => {
-                let troubles = troubles(&status, self.background.as_ref());
+                let health = Health::of(&status, self.background.as_ref());
                 self.failure = None;
                 self.sample(&status, now_ms);
                 self.progress(&status, now);
                 self.status = Some(Arc::new(status));
-                troubles
+                health
             }
             Err(error) => {
                 self.failure = Some(error.to_string());
                 if let Some(status) = &mut self.status {
                     note_answers(Arc::make_mut(status), &BTreeMap::new());
                 }
-                [Trouble::Silence].into()
+                Health::without_answer("")
             }
         };
-        let known = std::mem::take(&mut self.troubles);
-        if troubles.first() <= Some(&Trouble::NewLeader) {
-            // Nobody can tell that the others are over.
-            let others = known.range(Trouble::Unavailable..Trouble::None);
-            troubles.extend(others.map(|(trouble, _)| *trouble));
+        let was_healthy = self.findings.is_empty();
+        let serious = health.findings.iter();
+        let serious = serious.filter(|it| it.severity > Severity::Notice);
+        let codes: BTreeSet<FindingCode> = serious.map(|it| it.code).collect();
+        // Without a leader that knows the datanodes, nobody can tell that the other findings are over.
+        let is_blind =
+            |code: &FindingCode| *code <= FindingCode::NoLeader || *code == FindingCode::NewLeader;
+        let keeps_others = codes.iter().any(is_blind);
+        self.findings
+            .retain(|code, _| codes.contains(code) || (keeps_others && !is_blind(code)));
+        for &code in &codes {
+            self.findings.entry(code).or_insert(since);
         }
-        let troubles = troubles.into_iter();
-        self.troubles = troubles
-            .map(|trouble| (trouble, known.get(&trouble).copied().unwrap_or(since)))
-            .collect();
+        self.since = Some(match codes.first() {
+            Some(worst) => self.findings[worst],
+            None => self.since.filter(|_| was_healthy).unwrap_or(since),
+        });
     }
 
     fn sample(&mut self, status: &StatusReply, time_ms: u64) {
@@ -405,7 +393,7 @@ impl Seen {
     }
 
     fn view(&self) -> View {
-        let since = self.troubles.values().next();
+        let since = self.since;
         View {
             status: self.status.clone(),
             stored: self.stored,
@@ -426,40 +414,6 @@ impl Seen {
 fn lacks_datanodes(status: &StatusReply) -> bool {
     let too_few = datanodes_in_service(status) < status.replication.max(1) as usize;
     !status.local && (too_few || status.datanodes.iter().any(is_awaited))
-}
-
-fn troubles(status: &StatusReply, background: Option<&BackgroundStatus>) -> BTreeSet<Trouble> {
-    if verdict_with_background(status, background).safety == Safety::Safe {
-        return [Trouble::None].into();
-    }
-    let counts = &status.counts;
-    let datanode = |which: fn(&DatanodeStatus) -> bool| status.datanodes.iter().any(which);
-    let namenode = |which: fn(&NamenodeStatus) -> bool| status.namenodes.iter().any(which);
-    let has_bad_disk = |one: &DatanodeStatus| {
-        let mut volumes = one.volumes.iter();
-        volumes.any(|volume| volume.failed || volume.hanging)
-    };
-    let all = [
-        (Trouble::NoQuorum, !has_quorum(status)),
-        (Trouble::NewLeader, datanode(is_awaited)),
-        (Trouble::Unavailable, counts.chunks_unavailable > 0),
-        (Trouble::Lost, counts.chunks_lossy > 0),
-        (Trouble::ReadOnly, cannot_write(status).is_some()),
-        (Trouble::Lacking, counts.chunks_under_replicated > 0),
-        (
-            Trouble::DatanodeAway,
-            datanode(|one| !one.alive || one.late),
-        ),
-        (Trouble::NamenodeAway, namenode(is_unsound)),
-        (Trouble::Disk, datanode(has_bad_disk)),
-        (Trouble::Full, datanode(is_almost_full)),
-    ];
-    let there = all.into_iter().filter(|(_, is_there)| *is_there);
-    let mut there: BTreeSet<Trouble> = there.map(|(trouble, _)| trouble).collect();
-    if there.is_empty() {
-        there.insert(Trouble::Other);
-    }
-    there
 }
 
 #[cfg(test)]

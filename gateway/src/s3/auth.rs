@@ -5,9 +5,9 @@
 //! with every request, so the cache here does not delay a revocation.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
-use std::{fs, io};
 
 use cairn_client::{Caller, ErrorCode};
 use cairn_protocol::messages::object::S3Key;
@@ -42,8 +42,8 @@ pub(crate) struct Secret(SecretKey);
 impl Secret {
     /// Reads a file with one line. Blocks.
     pub(crate) fn read(path: &str) -> io::Result<Self> {
-        let text = fs::read_to_string(path)?;
-        let secret = text.trim_start_matches('\u{feff}').trim();
+        let text = cairn_protocol::config::text::read_to_string(path.as_ref())?;
+        let secret = text.trim();
         if secret.len() < SECRET_CHARS_MIN || !secret.bytes().all(|it| it.is_ascii_graphic()) {
             let rule = format!("expected one word of at least {SECRET_CHARS_MIN} ASCII characters");
             return Err(io::Error::new(io::ErrorKind::InvalidData, rule));

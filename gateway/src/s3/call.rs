@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::{Extensions, HeaderMap};
-use cairn_client::{Caller, FileSystem, Versioned};
+pub(super) use cairn_client::Object;
+use cairn_client::{Caller, FileSystem};
 use cairn_protocol::messages::common::Location;
 use cairn_protocol::messages::object::{ObjectLocation, UPLOADS, check_key};
 use s3s::{S3Error, S3Request, S3Result, s3_error};
@@ -18,8 +19,6 @@ use super::sharing::anonymous::{self, PublicAccess};
 use super::target::Target;
 use crate::request::Shared;
 use crate::request::budget::{Budget, Share};
-
-pub(super) type Object = Versioned<cairn_client::Object>;
 
 /// The only version of every object.
 pub(super) const NULL_VERSION: &str = "null";
@@ -139,7 +138,7 @@ impl Call {
 
     /// The object that must exist there.
     pub(super) async fn stat(&self, at: &ObjectLocation, xattrs: &[&str]) -> S3Result<Object> {
-        let found = self.fs.stat_object_versioned(at, xattrs).await;
+        let found = self.fs.stat_object(at, xattrs).await;
         found.map_err(translate)?.ok_or_else(|| self.missing_key())
     }
 

@@ -78,7 +78,7 @@ fn listed_digest(listed: &[CompletedPart]) -> Option<Vec<u8>> {
 }
 
 async fn completed_before(call: &Call, at: &ObjectLocation, id: &str) -> S3Result<Option<Record>> {
-    let object = match call.fs.stat_object_versioned(at, &[]).await {
+    let object = match call.fs.stat_object(at, &[]).await {
         // Without an answer, the upload must not be reported as lost.
         Err(error) if error.code().is_retryable() => return Err(translate(error)),
         object => object.ok().flatten(),

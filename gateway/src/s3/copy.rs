@@ -156,7 +156,7 @@ impl Source {
         let at = call.locate(bucket, key)?;
         let object = call
             .fs
-            .open_object_versioned(&at, &[HEADERS, TAGS, PARTS, PART_CHECKSUMS])
+            .open_object(&at, &[HEADERS, TAGS, PARTS, PART_CHECKSUMS])
             .await;
         if !matches!(object, Ok(Some(_))) {
             let (bucket, key) = (bucket.to_string(), key.to_string());

@@ -46,7 +46,7 @@ pub(super) async fn get_object(
     let selection = Selection {
         part: input.part_number,
     };
-    let object = call.fs.open_object_versioned(&at, selection.xattrs()).await;
+    let object = call.fs.open_object(&at, selection.xattrs()).await;
     let object = object
         .map_err(translate)?
         .ok_or_else(|| call.missing_key())?;

@@ -78,12 +78,14 @@ fn age_ms(days: Option<i32>) -> S3Result<u64> {
 }
 
 fn parse(given: dto::LifecycleRule) -> S3Result<ExpiryRule> {
-    let mut rule = ExpiryRule::default();
-    rule.id = given.id.unwrap_or_default();
-    rule.is_disabled = match given.status.as_str() {
-        "Enabled" => false,
-        "Disabled" => true,
-        _ => return Err(malformed("a Status is Enabled or Disabled")),
+    let mut rule = ExpiryRule {
+        id: given.id.unwrap_or_default(),
+        is_disabled: match given.status.as_str() {
+            "Enabled" => false,
+            "Disabled" => true,
+            _ => return Err(malformed("a Status is Enabled or Disabled")),
+        },
+        ..ExpiryRule::default()
     };
     let (prefix, form) = match (given.prefix, given.filter.map(|it| it.prefix)) {
         (Some(prefix), None) => (prefix, PrefixForm::WithoutFilter),
@@ -148,10 +150,8 @@ fn minimum_size(policy: &ExpiryPolicy) -> Option<MinimumSize> {
 pub(super) async fn find(call: &Call, bucket: &str) -> S3Result<Option<ExpiryStatus>> {
     let inode = buckets::stat(call, bucket).await?.inode;
     let path = Vec::from(call.bucket_path(bucket));
-    match call.fs.internal().expiry_of(inode, &path).await {
-        Err(error) if error.code() == ErrorCode::NotSupported => Ok(None),
-        found => found.map_err(translate),
-    }
+    let found = call.fs.internal().expiry_of(inode, &path).await;
+    found.map_err(translate)
 }
 
 /// Suspended rules read as disabled. A client that adds a rule would store them so, and thereby end
@@ -179,8 +179,10 @@ pub(super) async fn put_bucket_lifecycle_configuration(
 ) -> S3Result<S3Response<dto::PutBucketLifecycleConfigurationOutput>> {
     let given = input.lifecycle_configuration;
     let rules = given.ok_or_else(|| malformed("it has no rule"))?.rules;
-    let mut policy = ExpiryPolicy::default();
-    policy.rules = rules.into_iter().map(parse).collect::<S3Result<_>>()?;
+    let mut policy = ExpiryPolicy {
+        rules: rules.into_iter().map(parse).collect::<S3Result<_>>()?,
+        ..ExpiryPolicy::default()
+    };
     let old = find(call, &input.bucket).await?;
     if let Some(old) = old.as_ref().filter(|it| !it.suspension.is_empty()) {
         check_not_written_back(old, &policy.rules)?;
@@ -245,9 +247,7 @@ pub(super) async fn delete_bucket_lifecycle(
         .internal()
         .change_expiry(ExpiryAction::Clear, policy);
     match cleared.await {
-        Err(error) if !matches!(error.code(), ErrorCode::NotFound | ErrorCode::NotSupported) => {
-            Err(translate(error))
-        }
+        Err(error) if error.code() != ErrorCode::NotFound => Err(translate(error)),
         _ => empty().map(S3Response::new),
     }
 }

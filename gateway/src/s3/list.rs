@@ -2,6 +2,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use cairn_client::ListedObject;
 use cairn_protocol::messages::common::Location;
 use cairn_protocol::messages::object::{ListTree, UPLOADS};
 use percent_encoding::utf8_percent_encode;
@@ -106,24 +107,24 @@ async fn page(
         hidden: UPLOADS.to_owned(),
         refuses_gaps: true,
     };
-    let mut entries = call
-        .fs
-        .list_tree_versioned(query)
-        .await
-        .map_err(translate)?;
+    let mut entries = call.fs.list_tree(query).await.map_err(translate)?;
     let _turn = call.budget.formatting_turn(entries.len()).await;
     let mut page = Page::default();
     if entries.len() > size {
         entries.truncate(size);
-        page.next = entries.last().map(|last| last.key.clone());
+        page.next = entries.last().map(|last| last.entry.key.clone());
     }
-    for entry in entries {
+    for ListedObject {
+        entry,
+        content_version,
+    } in entries
+    {
         let key = Some(scope.show(&entry.key));
         let Some(attributes) = &entry.attributes else {
             page.prefixes.push(CommonPrefix { prefix: key });
             continue;
         };
-        let record = Record::decode_or_derive(attributes, &entry.record, entry.content_version);
+        let record = Record::decode_or_derive(attributes, &entry.record, content_version);
         let checksum = record.stored_checksum();
         page.objects.push(Object {
             checksum_algorithm: checksum.as_ref().map(|it| vec![it.algorithm.into()]),

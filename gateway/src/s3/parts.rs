@@ -99,12 +99,16 @@ pub(super) async fn list(
         limit,
         ..ListTree::default()
     };
-    let entries = call.fs.list_tree_versioned(query).await.map_err(translate);
-    let parts = entries.map_err(in_upload)?.into_iter().filter_map(|entry| {
-        let file = entry.attributes.clone()?;
-        let record = Record::decode_or_derive(&file, &entry.record, entry.content_version);
-        Some((entry.key.parse().ok()?, Part { file, record }))
-    });
+    let entries = call.fs.list_tree(query).await.map_err(translate);
+    let parts = entries
+        .map_err(in_upload)?
+        .into_iter()
+        .filter_map(|listed| {
+            let entry = listed.entry;
+            let file = entry.attributes?;
+            let record = Record::decode_or_derive(&file, &entry.record, listed.content_version);
+            Some((entry.key.parse().ok()?, Part { file, record }))
+        });
     Ok(parts.collect())
 }
 

@@ -170,7 +170,7 @@ pub(super) async fn discard_all(call: &Call, bucket: &str) -> S3Result<Vec<Opera
     }
     let uploads = page
         .into_iter()
-        .map(|entry| entry.key)
+        .map(|it| it.entry.key)
         .filter(|key| key.ends_with('/'));
     Ok(uploads
         .chain([directory])
@@ -195,7 +195,7 @@ async fn own_names(call: &Call, bucket: &str, limit: u32) -> S3Result<Vec<String
     let entries = call.fs.list_tree(query).await.map_err(translate)?;
     let names = entries
         .iter()
-        .filter_map(|entry| entry.key.split('/').nth(1));
+        .filter_map(|it| it.entry.key.split('/').nth(1));
     Ok(names.map(str::to_owned).collect())
 }
 

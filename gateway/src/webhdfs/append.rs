@@ -40,14 +40,14 @@ async fn append_body(call: &Call, body: &mut Upload) -> Answer {
     };
     let file = call.user.expect_closed(&call.path, "APPEND_FILE").await?;
     // The writer checks the permission, and keeps the file from expiring during the upload.
-    let mut writer = call.fs.open_append(call.place()).await.map_err(fail)?;
+    let _writer = call.fs.open_append(call.place()).await.map_err(fail)?;
     let fs = conditions
         .bind(&call.fs, &call.place())
         .await
         .map_err(fail)?;
     let fs = fs.respecting_leases();
-    let staged_max = fs.internal().staged_append_bytes_max();
-    if let Some(limit) = staged_max.filter(|it| body.length > Some(*it)) {
+    let limit = fs.internal().staged_append_bytes_max();
+    if body.length > Some(limit) {
         let message = format!("one APPEND has at most {limit} bytes: send several");
         return Err(Refusal::new(Exception::TooLarge, message));
     }
@@ -66,15 +66,6 @@ async fn append_body(call: &Call, body: &mut Upload) -> Answer {
                 .inc_by(bytes.len() as u64);
             let appended = fs.internal().append_record(call.place(), bytes).await;
             appended.map_err(fail)?.attributes
-        }
-        None if staged_max.is_none() && may_show_parts => {
-            receive(call, body, &mut writer).await?;
-            return writer.close().await.map(|_| empty()).map_err(fail);
-        }
-        None if staged_max.is_none() => {
-            let message =
-                "an APPEND above 1 MiB with a condition or a digest needs feature level 16";
-            return Err(Refusal::new(Exception::Unsupported, message));
         }
         None if body.length.is_none() && may_show_parts => {
             drop(share);

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use super::call::{empty, json_answer};
 use super::{Answer, Call, Refusal};
 use crate::hadoop::Exception;
+use crate::hadoop::erasure_coding::parse_policy;
 use crate::hadoop::erasure_coding::{
     CELL_BYTES, CODEC, CODER, FIXED_POLICIES, USER_ID_MIN, policy_id, policy_name,
 };
@@ -50,7 +51,7 @@ pub(super) fn codecs() -> Answer {
 
 pub(super) fn enable(call: &Call) -> Answer {
     let name = call.params.text("ecpolicy").unwrap_or_default();
-    call.user.enabled_policy(&name)?;
+    parse_policy(&name)?;
     Ok(empty())
 }
 

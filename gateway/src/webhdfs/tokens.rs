@@ -4,8 +4,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cairn_client::{TokenName, TokenWish};
-use cairn_protocol::ErrorCode;
-use cairn_protocol::messages::login::LoginGrant;
 use cairn_protocol::user_token::UserToken;
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
@@ -36,20 +34,7 @@ pub(super) async fn get(call: &Call) -> Answer {
 
     let [renewer, service] =
         ["renewer", "service"].map(|name| call.params.text(name).unwrap_or_default());
-    let issued = match call.fs.issue_delegation_token(wish.clone(), &renewer).await {
-        // Below feature level 13 the renewer is not stored.
-        Err(error) if error.code() == ErrorCode::NotSupported => call
-            .fs
-            .issue_token(wish)
-            .await
-            .map(|(token, info)| LoginGrant {
-                token: token.bytes().to_vec(),
-                info,
-                renewer: renewer.into_owned(),
-                ..LoginGrant::default()
-            }),
-        issued => issued,
-    };
+    let issued = call.fs.issue_delegation_token(wish, &renewer).await;
     let text = encode(&issued.map_err(|error| call.fail(error))?, &service);
     Ok(json_answer(json!({ "Token": { "urlString": text } })))
 }

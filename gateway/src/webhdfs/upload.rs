@@ -36,7 +36,6 @@ pub(super) async fn create(call: &Call, body: &mut Upload) -> Answer {
         return to_gateway(call, &[]).await;
     }
     if super::is_java(&call.headers)
-        && call.fs.feature_level() >= cairn_protocol::level::HDFS
         && body.length.is_none()
         && conditions.is_empty()
         && !body.has_digest()
@@ -167,8 +166,7 @@ async fn check_target(call: &Call, options: &WriteOptions) -> Result<Option<Vec<
     }
     let normal = normalise(&call.path);
     let normal = normal.map_err(|failure| Refusal::parameter("path", failure))?;
-    let slash = normal.iter().rposition(|&byte| byte == b'/').unwrap_or(0);
-    let parent = &normal[..slash.max(1)];
+    let parent = &cairn_client::parent(&normal);
     match call.fs.access(parent, WRITE_AND_SEARCH).await {
         Ok(()) => Ok(None),
         Err(error) if error.code() == ErrorCode::NotFound && options.parents => {

@@ -124,14 +124,15 @@ fn read_secret(path: &Path) -> Result<String> {
             format_args!("{}: {cause}", path.display()),
         )
     };
-    let text = std::fs::read_to_string(path).map_err(|error| bad(&error.to_string()))?;
+    let text = cairn_protocol::config::text::read_to_string(path)
+        .map_err(|error| bad(&error.to_string()))?;
     if path
         .metadata()
         .is_ok_and(|it| it.permissions().mode() & 0o007 != 0)
     {
         return Err(bad("all users have access to it: chmod 600 it"));
     }
-    let secret = text.trim_start_matches('\u{feff}').trim();
+    let secret = text.trim();
     if secret.is_empty() || secret.contains(char::is_control) || secret.starts_with("{\"") {
         return Err(bad("expected only the secret, on one line"));
     }
@@ -187,7 +188,8 @@ impl Issuer {
             let bad =
                 |cause: String| setting("oidc.ca", format_args!("{}: {cause}", path.display()));
             ca = certificates(
-                &std::fs::read_to_string(path).map_err(|error| bad(error.to_string()))?,
+                &cairn_protocol::config::text::read_to_string(path)
+                    .map_err(|error| bad(error.to_string()))?,
             )
             .into_bytes();
             if ca.is_empty() {

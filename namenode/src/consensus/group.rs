@@ -9,12 +9,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_daemon::clock::Clock;
 use cairn_daemon::{Tasks, blocking};
-use cairn_protocol::extension::Extended;
 use cairn_protocol::messages::admin::{
     GreetReply, GreetRequest, RaftAnswer, ReadIndexReply, ReadIndexRequest, TermReply,
 };
 use cairn_protocol::messages::datanode::LogMark;
-use cairn_protocol::messages::reachability::{GreetReplyExtension, GreetRequestExtension};
 use cairn_protocol::repoll::repolled;
 use cairn_protocol::rpc::{Peer, Peers, Reply, Request, RpcError};
 use cairn_protocol::{ErrorCode, Method, level};
@@ -39,7 +37,7 @@ use super::proposer::{Proposed, Proposer, ProposerHandle};
 use super::reader::{ReadMark, Reader, ReaderHandle};
 use super::retention::Retention;
 use super::room::{Room, RoomOptions};
-use super::snapshot::{self, Piece, Receiver, Step, StepOutcome};
+use super::snapshot::{self, Receiver, Step, StepOutcome};
 use super::state::State;
 use super::state_machine::StateMachine;
 use super::term_check::TermCheck;
@@ -52,6 +50,7 @@ use crate::namespace::command::{Command, CommandKind};
 use crate::namespace::require_level;
 use crate::store::Read;
 
+mod level_floor;
 mod marks;
 mod members;
 mod transfer;
@@ -134,7 +133,10 @@ pub struct Leadership {
     pub term: u64,
     /// The leader, if known.
     pub leader: Option<NodeId>,
-    /// This member leads, and has applied an entry of its own term: only then may it propose, place and instruct.
+    /// This member leads, and has applied an entry of its own term.
+    pub is_established: bool,
+    /// Besides, the cluster is founded and has reached [`level::FLOOR`]. Only then may this member
+    /// propose, place and instruct.
     pub ready: bool,
 }
 
@@ -182,6 +184,8 @@ pub struct Group {
     addresses: Addresses,
     /// When each member last announced its shutdown.
     stops: Arc<std::sync::Mutex<BTreeMap<NodeId, Instant>>>,
+    /// Why this leader cannot raise the cluster to the floor yet.
+    floor_obstacle: Arc<std::sync::Mutex<Option<String>>>,
     /// Set by the watchdog.
     lag_mark: Arc<AtomicU64>,
     /// Held from the check of a change of voters until it is committed.
@@ -295,7 +299,7 @@ impl Group {
         let (sender, leadership) = watch::channel(Leadership::default());
         let (resignation, resigned) = watch::channel(None);
         tasks.component("leadership", |stop| {
-            watch_leadership(id, raft.clone(), sender, resigned, stop)
+            watch_leadership(id, raft.clone(), state.clone(), sender, resigned, stop)
         });
         let group = Self {
             id,
@@ -318,6 +322,7 @@ impl Group {
             health,
             addresses,
             stops: Arc::default(),
+            floor_obstacle: Arc::default(),
             lag_mark: Arc::default(),
             changing: Arc::default(),
             isolated_after,
@@ -330,6 +335,7 @@ impl Group {
                 () = stop.cancelled() => Ok(()),
                 never = watched.send_heartbeats(heartbeat_interval) => match never {},
                 never = watched.complete_changes() => match never {},
+                never = watched.keep_floor() => match never {},
                 ended = watched.watch_health() => ended,
             }
         });
@@ -365,25 +371,23 @@ impl Group {
 
     /// Asks the namenode at `address` for its identity and health. `own_address` may be empty. Cancel-safe.
     pub async fn greet(&self, address: &str, own_address: &str) -> Result<GreetReply, RpcError> {
-        Ok(self
-            .greet_with(address, own_address, Default::default())
-            .await?
-            .base)
+        self.greet_about(address, own_address, "").await
     }
 
-    /// Like [`Self::greet`], with the fields that older software lacks.
-    pub async fn greet_with(
+    /// Like [`Self::greet`], and has it try to reach the datanode at the address `datanode`.
+    pub async fn greet_about(
         &self,
         address: &str,
         own_address: &str,
-        extension: GreetRequestExtension,
-    ) -> Result<Extended<GreetReply, GreetReplyExtension>, RpcError> {
+        datanode: &str,
+    ) -> Result<GreetReply, RpcError> {
         let request = GreetRequest {
             namenode: self.id,
             address: own_address.to_owned(),
             is_stopping: false,
+            datanode: datanode.to_owned(),
         };
-        let (method, request) = (Method::Greet.into(), Extended::new(request, extension));
+        let method = Method::Greet.into();
         let call = self
             .peers
             .call_typed(address, method, &request, Bytes::new(), GREET_TIMEOUT);
@@ -391,12 +395,13 @@ impl Group {
     }
 
     /// Whether `PADDING` gets to a member and back. The connection is new, so that a lost packet
-    /// holds up nothing else. Older software returns no padding, which is no failure.
+    /// holds up nothing else.
     pub async fn exchanges_large_packets(&self, address: &str) -> bool {
         let request = GreetRequest {
             namenode: self.id,
             address: String::new(),
             is_stopping: false,
+            datanode: String::new(),
         };
         let (peers, padding) = (self.peers.separate(), Bytes::from_static(&PADDING));
         let call = peers.call(
@@ -407,22 +412,6 @@ impl Group {
             GREET_TIMEOUT,
         );
         call.await.is_ok()
-    }
-
-    /// The members that do not confirm right now that they support the feature level, each with the reason.
-    pub async fn members_below(&self, needed: u32) -> Vec<String> {
-        let check = |member: MemberStatus| async move {
-            let reason = match self.greet(&member.address, "").await {
-                Ok(reply) if reply.namenode != member.id => "does not respond",
-                Ok(reply) if level::reported(reply.level) < needed => "runs older software",
-                Ok(_) => return None,
-                Err(_) => "does not respond",
-            };
-            Some(format!("namenode {} {reason}", member.address))
-        };
-        let others = self.members().into_iter().filter(|it| it.id != self.id);
-        let reasons = futures::future::join_all(others.map(check)).await;
-        reasons.into_iter().flatten().collect()
     }
 
     /// This member's id.
@@ -465,7 +454,7 @@ impl Group {
 
     /// How long no leader was heard; zero for the leader itself.
     pub fn silent_for(&self) -> Duration {
-        if self.leadership.borrow().ready {
+        if self.leadership.borrow().is_established {
             return Duration::ZERO;
         }
         self.heard.borrow().elapsed()
@@ -485,6 +474,9 @@ impl Group {
         let leadership = self.leadership.borrow().clone();
         if leadership.ready {
             return Ok(leadership.term);
+        }
+        if let Some(obstacle) = self.floor_obstacle().filter(|_| leadership.is_established) {
+            return Err(RpcError::new(ErrorCode::Unavailable, obstacle));
         }
         Err(RpcError::not_leader(self.leader_hint()))
     }
@@ -506,7 +498,7 @@ impl Group {
         self.require_leader()?;
         let command = command.into();
         let needed = command.kind.as_ref().map_or(0, CommandKind::level);
-        if needed > level::FIRST {
+        if needed > level::FLOOR {
             let cluster = self.state.store().snapshot().cluster_record();
             let cluster =
                 cluster.map_err(|error| RpcError::new(error.code(), error.to_string()))?;
@@ -636,24 +628,6 @@ impl Group {
                 let reply = reply.map_err(|error| fatal(&error))?;
                 network::encode_body(&reply.map_err(Wire))?
             }
-            Method::RaftSnapshot => {
-                let piece: Piece = incoming::decode_message(from, &envelope.body)?;
-                let vote = piece.vote;
-                self.refuse_deposed(&vote)?;
-                self.heard.send_replace(Instant::now());
-                // Held until the installation is over: a transfer that starts anew removes what is installed from.
-                let mut receiver = self.receiver.lock().await;
-                let complete = receiver
-                    .receive(&self.state, piece, request.payload)
-                    .await?;
-                match complete {
-                    None => Bytes::new(),
-                    Some(snapshot) => {
-                        let reply = self.raft.install_full_snapshot(vote, snapshot).await;
-                        network::encode_body(&Wire(reply.map_err(|error| fatal(&error))?))?
-                    }
-                }
-            }
             Method::RaftSnapshotStep => {
                 let step = incoming::decode_message(from, &envelope.body)?;
                 self.take_snapshot_step(step, request.payload).await?
@@ -727,11 +701,13 @@ fn other_voters(id: NodeId, raft: &RaftHandle) -> Vec<NodeId> {
 async fn watch_leadership(
     id: NodeId,
     raft: RaftHandle,
+    state: Arc<State>,
     sender: watch::Sender<Leadership>,
     mut resigned: watch::Receiver<Option<(u64, NodeId)>>,
     stop: CancellationToken,
 ) -> anyhow::Result<()> {
     let mut metrics = raft.metrics();
+    let mut has_floor = false;
     loop {
         let now = {
             let metrics = metrics.borrow_watched();
@@ -750,12 +726,18 @@ async fn watch_leadership(
                 .borrow_and_update()
                 .filter(|(at, _)| leads && *at == term)
                 .map(|(_, successor)| successor);
+            let is_established = leads
+                && successor.is_none()
+                && applied_term.is_some_and(|applied| *applied == term);
+            if is_established && !has_floor {
+                let found = state.store().snapshot().feature_level();
+                has_floor = found.is_ok_and(|it| it >= level::FLOOR);
+            }
             Leadership {
                 term,
                 leader: successor.or(metrics.current_leader),
-                ready: leads
-                    && successor.is_none()
-                    && applied_term.is_some_and(|applied| *applied == term),
+                is_established,
+                ready: is_established && has_floor,
             }
         };
         sender.send_if_modified(|old| {

@@ -12,7 +12,7 @@ use cairn_protocol::{ErrorCode, Failure};
 use serde::de::DeserializeOwned;
 
 use super::network::ENCODING;
-use super::snapshot::{Piece, Step};
+use super::snapshot::Step;
 use super::types::{Entry, LogId, Membership, NodeId, Payload, SnapshotMeta, Vote};
 use super::wire::{Append, Ballot, Transfer};
 
@@ -122,17 +122,6 @@ impl Message for Transfer {
     fn check(&self) -> Result<(), Failure> {
         check_leads(self.0.from_leader())?;
         check_log_id(self.0.last_log_id(), self.0.from_leader())
-    }
-}
-
-impl Message for Piece {
-    fn vote(&self) -> &Vote {
-        &self.vote
-    }
-
-    fn check(&self) -> Result<(), Failure> {
-        check_leads(&self.vote)?;
-        check_meta(&self.meta, &self.vote)
     }
 }
 

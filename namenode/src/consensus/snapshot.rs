@@ -20,7 +20,7 @@
 
 mod sender;
 mod staging;
-mod step;
+pub(super) mod step;
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -32,25 +32,19 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_daemon::blocking::blocking;
-use cairn_daemon::disk::{Caching, Disk, OpenMode};
-use cairn_protocol::checksum::crc32c;
+use cairn_daemon::disk::Disk;
+use cairn_protocol::ErrorCode;
 use cairn_protocol::rpc::RpcError;
-use cairn_protocol::{ErrorCode, Failure, Method};
-use openraft::errors::StreamingError;
-use openraft::raft::SnapshotResponse;
-use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 
 pub(super) use self::sender::send;
 use self::staging::Staging;
 pub(super) use self::staging::StepOutcome;
 pub(super) use self::step::Step;
-use super::incoming;
-use super::network::{self, Link};
+use super::network::Link;
 use super::state::State;
 use super::state_machine::{Snapshot, decode_applied};
-use super::types::{SnapshotHandle, SnapshotMeta, TypeConfig, Vote};
-use super::wire::{self, Wire};
+use super::types::{SnapshotHandle, SnapshotMeta};
 use crate::store::Store;
 
 /// Bytes of one piece.
@@ -73,27 +67,6 @@ pub(super) struct Sends {
     /// One ran at the last build: its receiver gets until the next to fetch the log that has piled up.
     was_held: bool,
     builds_postponed: u64,
-}
-
-/// The header of one piece; its bytes are the frame's payload.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Piece {
-    /// The sender's vote: a deposed leader's snapshot is refused.
-    #[serde(with = "wire::field")]
-    pub vote: Vote,
-    /// What the snapshot stands for.
-    #[serde(with = "wire::field")]
-    pub meta: SnapshotMeta,
-    /// 0, 1, 2, …; 0 starts over.
-    pub sequence: u64,
-    /// File that the bytes belong to, plain name.
-    pub file: String,
-    /// Where in the file.
-    pub offset: u64,
-    /// CRC32C of the bytes.
-    pub crc32c: u32,
-    /// Nothing follows: install.
-    pub last: bool,
 }
 
 /// Makes a checkpoint of the state as it is now, and removes older ones.
@@ -244,53 +217,6 @@ pub fn export(state: &State) -> io::Result<BTreeMap<String, File>> {
     Ok(files)
 }
 
-/// Sends a snapshot to a member of version 0.2.0 or older: one piece at a time, each of them synced.
-async fn send_in_sequence(
-    link: &Link,
-    vote: Vote,
-    snapshot: &Snapshot,
-) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-    let files = list_files(&snapshot.snapshot.directory).map_err(network::storage_error)?;
-    let total_bytes: u64 = files.iter().map(|(_, len)| len).sum();
-    let verification = Duration::from_secs(total_bytes / VERIFY_BYTES_PER_SECOND);
-    let mut sequence = 0;
-    let mut reply = Bytes::new();
-    for (number, (name, len)) in files.iter().enumerate() {
-        let mut offset = 0;
-        loop {
-            let data = read_piece(snapshot.snapshot.directory.join(name), offset, *len)
-                .await
-                .map_err(network::storage_error)?;
-            let end = offset + data.len() as u64;
-            let piece = Piece {
-                vote,
-                meta: snapshot.meta.clone(),
-                sequence,
-                file: name.clone(),
-                offset,
-                crc32c: crc32c(&data),
-                last: end >= *len && number + 1 == files.len(),
-            };
-            let timeout = PIECE_TIMEOUT + verification * u32::from(piece.last);
-            let sent = link
-                .send_piece(Method::RaftSnapshot, &piece, data, timeout)
-                .await;
-            if matches!(&sent, Err(error) if error.code() == ErrorCode::ChecksumMismatch) {
-                check_own(link, snapshot.snapshot.directory.clone()).await;
-            }
-            reply = sent.map_err(network::streaming_error)?;
-            renew_hold(link, snapshot);
-            sequence += 1;
-            offset = end;
-            if offset >= *len {
-                break;
-            }
-        }
-    }
-    let Wire(reply) = incoming::decode_body(&reply).map_err(network::streaming_error)?;
-    Ok(reply)
-}
-
 /// Records a transfer's progress, which keeps its snapshot and the log behind it.
 fn renew_hold(link: &Link, snapshot: &Snapshot) {
     if let Some(hold) = &snapshot.snapshot.hold
@@ -338,62 +264,14 @@ async fn read_piece(path: PathBuf, offset: u64, len: u64) -> io::Result<Bytes> {
     .await
 }
 
-/// Collects the pieces of one snapshot at a time.
+/// Receives one snapshot at a time.
 #[derive(Default)]
 pub(super) struct Receiver {
-    /// Sequence that must come next, and whose snapshot it is.
-    expected: Option<(Vote, SnapshotMeta, u64)>,
     /// Locked during disk work, which continues if its request is cancelled.
     staging: Arc<Mutex<Staging>>,
 }
 
 impl Receiver {
-    /// Takes a piece; on the last one, tells where the complete snapshot is. A piece that does not follow the one before starts
-    /// the transfer over (the sender does, when it is told so).
-    pub async fn receive(
-        &mut self,
-        state: &Arc<State>,
-        piece: Piece,
-        data: Bytes,
-    ) -> Result<Option<Snapshot>, RpcError> {
-        let follows = match &self.expected {
-            Some((vote, meta, next)) => {
-                *vote == piece.vote && *meta == piece.meta && *next == piece.sequence
-            }
-            None => false,
-        };
-        if piece.sequence != 0 && !follows {
-            self.expected = None;
-            return Err(RpcError::new(
-                ErrorCode::Unavailable,
-                "snapshot piece out of order: start over",
-            ));
-        }
-        check(&piece, &data)?;
-        let incoming = state.directory().join("snapshots").join("incoming");
-        self.expected = Some((piece.vote, piece.meta.clone(), piece.sequence + 1));
-        let written = {
-            let (state, piece, incoming) = (state.clone(), piece.clone(), incoming.clone());
-            let mut staging = self.staging.clone().lock_owned().await;
-            blocking(move || {
-                *staging = Staging::default();
-                write_piece(&state, &piece, &data, &incoming)
-            })
-            .await
-        };
-        if let Err(error) = written {
-            self.expected = None;
-            return Err(disk_failed(error));
-        }
-        if !piece.last {
-            return Ok(None);
-        }
-        self.expected = None;
-        blocking(move || verify_received(incoming, piece.meta))
-            .await
-            .map(Some)
-    }
-
     /// Takes a step of a transfer that resumes by file.
     pub async fn step(
         &mut self,
@@ -401,7 +279,6 @@ impl Receiver {
         step: Step,
         payload: Bytes,
     ) -> Result<StepOutcome, RpcError> {
-        self.expected = None;
         let (state, mut staging) = (state.clone(), self.staging.clone().lock_owned().await);
         blocking(move || staging.apply(&state, step, &payload)).await
     }
@@ -431,47 +308,6 @@ pub fn is_plain_name(name: &str) -> bool {
         && name
             .bytes()
             .all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-' | b'_'))
-}
-
-/// Nothing that arrives may reach outside the directory or be taken for other bytes.
-fn check(piece: &Piece, data: &Bytes) -> Result<(), RpcError> {
-    let name = &piece.file;
-    if !is_plain_name(name) {
-        return Err(Failure::new(ErrorCode::Malformed, "name of a snapshot file").into());
-    }
-    if data.len() > PIECE_BYTES {
-        let text = format!("piece of {} bytes, at most {PIECE_BYTES}", data.len());
-        return Err(Failure::new(ErrorCode::TooLarge, text).into());
-    }
-    if crc32c(data) != piece.crc32c {
-        return Err(
-            Failure::new(ErrorCode::ChecksumMismatch, format!("snapshot file {name}")).into(),
-        );
-    }
-    Ok(())
-}
-
-fn write_piece(state: &State, piece: &Piece, data: &[u8], incoming: &Path) -> io::Result<()> {
-    if piece.sequence == 0 {
-        remove_if_there(incoming)?;
-        state.disk().create_dir_all(incoming)?;
-    }
-    let path = incoming.join(&piece.file);
-    let file = state
-        .disk()
-        .open(&path, OpenMode::CreateOrOpen, Caching::Buffered)?;
-    if file.len()? != piece.offset {
-        return Err(io::Error::other(format!(
-            "{}: piece does not follow the last one",
-            path.display()
-        )));
-    }
-    file.write_all_at(data, piece.offset)?;
-    file.sync_data()?;
-    if piece.last {
-        state.disk().sync_dir(incoming)?;
-    }
-    Ok(())
 }
 
 /// Fails unless this is a state, and the one that was announced: once the library has heard of it, what fails ends the process.

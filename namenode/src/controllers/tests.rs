@@ -50,8 +50,7 @@ use crate::fsck::{self, Evidence, Wish};
 use crate::keys::key_ring;
 use crate::namespace::command::{
     ClientCommand, CommandKind, ExpireSession, ForgetDatanode, FoundCluster, OpenSession, Outcome,
-    RaiseLevel, RegisterDatanode, SealOpenChunk, SetBackgroundSettings, SetDatanodeState,
-    SetPaused,
+    RegisterDatanode, SealOpenChunk, SetBackgroundSettings, SetDatanodeState, SetPaused,
 };
 use crate::removal::Removed;
 use crate::service::principal::Principal;
@@ -104,6 +103,7 @@ impl Service for FakeDatanode {
         Ok(Reply::new(&InstructReply {
             results,
             boot_nonce: Vec::new(),
+            ..InstructReply::default()
         }))
     }
 
@@ -219,7 +219,7 @@ impl World {
         let members = BTreeMap::from([(1, Member::default())]);
         group.initialize(members).await.unwrap();
         let mut leadership = group.leadership();
-        leadership.wait_for(|now| now.ready).await.unwrap();
+        leadership.wait_for(|now| now.is_established).await.unwrap();
         let options = ControllerOptions {
             interval: Duration::from_millis(20),
             retry_after: Duration::from_millis(50),
@@ -266,7 +266,10 @@ impl World {
             root_mode: 0o755,
             ..FoundCluster::default()
         };
-        self.command(CommandKind::FoundCluster(found)).await;
+        let found = CommandKind::FoundCluster(found);
+        self.group.propose_unready(found).await.unwrap();
+        let mut leadership = self.group.leadership();
+        leadership.wait_for(|now| now.ready).await.unwrap();
         let open = OpenSession {
             client_name: "test".to_owned(),
             nonce: vec![1; 16],
@@ -304,9 +307,6 @@ impl World {
     }
 
     async fn limit_copies(&self, count: u32) {
-        let level = cairn_protocol::level::SCALE;
-        self.command(CommandKind::RaiseLevel(RaiseLevel { level }))
-            .await;
         let mut command = SetBackgroundSettings::default();
         command.change.copies_per_datanode = Some(count);
         self.command(CommandKind::SetBackgroundSettings(command))
@@ -1206,12 +1206,8 @@ async fn readers_are_sent_to_replicas_that_work() {
         first.insert(order().await[0]);
     }
     // Otherwise the leader may replace the bad replica before the order is read.
-    let raise = CommandKind::RaiseLevel(RaiseLevel {
-        level: cairn_protocol::level::BACKUP,
-    });
-    for command in [raise, CommandKind::SetPaused(SetPaused { paused: true })] {
-        world.group.propose(command).await.unwrap();
-    }
+    let pause = CommandKind::SetPaused(SetPaused { paused: true });
+    world.group.propose(pause).await.unwrap();
     let leader = world.controllers.leader().unwrap();
     assert!(leader.datanodes.is_halted().unwrap());
     {
@@ -1253,7 +1249,7 @@ async fn allocate(
         ..MutateRequest::default()
     };
     let reply = service
-        .mutate("", &Principal::Believed, request, Default::default())
+        .mutate("", &Principal::Believed, request)
         .await
         .map_err(|error| error.code())?;
     let reply: MutateReply = reply.decode().unwrap();

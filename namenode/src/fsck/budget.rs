@@ -6,6 +6,8 @@ use tokio::time::Instant;
 
 /// The cost of a step varies a thousandfold, so a number of steps does not bound the time.
 const TIME_MAX: Duration = Duration::from_millis(500);
+/// The scan of a large directory finds many names, which the next page would have to find again.
+const SEARCH_TIME_MAX: Duration = Duration::from_secs(5);
 /// A quarter of a frame, which leaves room for the findings of the last step.
 const BYTES_MAX: usize = 256 << 10;
 /// The encoding of a problem besides its message and path.
@@ -17,6 +19,7 @@ pub(super) struct Budget {
     steps_max: usize,
     bytes: usize,
     deadline: Instant,
+    search_time_left: Duration,
 }
 
 impl Budget {
@@ -26,12 +29,23 @@ impl Budget {
             steps_max,
             bytes: 0,
             deadline: Instant::now() + TIME_MAX,
+            search_time_left: SEARCH_TIME_MAX,
         }
     }
 
     /// Counts a record that was checked, or a file whose name was looked up.
     pub(super) fn step(&mut self) {
         self.steps += 1;
+    }
+
+    /// Runs a search for names, whose time has its own allowance.
+    pub(super) fn searching<T>(&mut self, search: impl FnOnce() -> T) -> T {
+        let start = Instant::now();
+        let found = search();
+        let excused = start.elapsed().min(self.search_time_left);
+        self.search_time_left -= excused;
+        self.deadline += excused;
+        found
     }
 
     /// Counts a problem whose message and path have this length.

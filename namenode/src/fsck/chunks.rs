@@ -9,8 +9,9 @@ use cairn_protocol::messages::admin::{FsckProblem, FsckReply};
 use cairn_protocol::snapshot::is_read_only;
 
 use super::budget::Budget;
-use super::names::{self, FileName};
+use super::names;
 use super::{Evidence, PASS_REPLICAS, loss, replica_problem, stripes};
+use crate::namespace::{NameSearch, Whereabouts};
 use crate::store::records::ChunkRecord;
 use crate::store::{CHUNKS, Read, StoreError, chunk_use, stripe};
 
@@ -49,13 +50,7 @@ impl Position {
 
     fn encode(self) -> Vec<u8> {
         let fields = [self.chunk, self.is_past_loss.into(), self.file, self.named];
-        // A leader with older software reads only the short form.
-        let count = if self == Self::at(self.chunk) {
-            1
-        } else {
-            fields.len()
-        };
-        let bytes = fields.into_iter().take(count).flat_map(u64::to_be_bytes);
+        let bytes = fields.into_iter().flat_map(u64::to_be_bytes);
         [PASS_REPLICAS].into_iter().chain(bytes).collect()
     }
 }
@@ -74,6 +69,7 @@ pub(super) fn page(
         name_files,
         position,
         budget: Budget::new(limit),
+        search: NameSearch::complete(),
         reply: FsckReply::default(),
     };
     CHUNKS.scan(read, ChunkId(position.chunk), &mut |id, record| {
@@ -97,6 +93,7 @@ struct Page<'a, R> {
     name_files: bool,
     position: Position,
     budget: Budget,
+    search: NameSearch,
     reply: FsckReply,
 }
 
@@ -178,8 +175,10 @@ impl<R: Read> Page<'_, R> {
                 return Ok(false);
             }
             self.budget.step();
-            let name = names::of_file(self.read, *file)?;
-            let is_outside_snapshot = name == FileName::Unknown && is_read_only(file.0);
+            let name = self
+                .budget
+                .searching(|| self.search.locate(self.read, *file))?;
+            let is_outside_snapshot = name == Whereabouts::Unknown && is_read_only(file.0);
             if !is_outside_snapshot && listed.insert(name.clone()) {
                 self.position.named += 1;
                 self.report(with_name(self.read, name, problem.clone())?);
@@ -206,21 +205,21 @@ impl<R: Read> Page<'_, R> {
 
 fn with_name(
     read: &impl Read,
-    file: FileName,
+    file: Whereabouts,
     mut problem: FsckProblem,
 ) -> Result<FsckProblem, StoreError> {
     match file {
-        FileName::Path(path) => problem.path = path,
+        Whereabouts::Path(path) => problem.path = path,
         // `path` must never lead to an intact file, which a script would delete.
-        FileName::Trash(path) if !problem.severe || names::exists(read, &path)? => {
+        Whereabouts::Trash(path) if !problem.severe || names::exists(read, &path)? => {
             let path = String::from_utf8_lossy(&path);
             problem.message = format!("an old {path:?} in the trash: {}", problem.message);
         }
-        FileName::Trash(path) => {
+        Whereabouts::Trash(path) => {
             problem.message = format!("in the trash: {}", problem.message);
             problem.path = path;
         }
-        FileName::Unknown => {}
+        Whereabouts::Unknown => {}
     }
     Ok(problem)
 }

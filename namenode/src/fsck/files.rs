@@ -163,9 +163,11 @@ impl<R: Read> Page<'_, R> {
 
     fn report(&mut self, file: InodeId, problem: FsckProblem) {
         self.budget.problem(problem.message.len());
-        let mut found = FileProblem::default();
-        found.inode = file.0;
-        found.problem = problem;
+        let found = FileProblem {
+            inode: file.0,
+            problem,
+            ..FileProblem::default()
+        };
         self.reply.problems.push(found);
     }
 }

@@ -3,29 +3,14 @@
 use std::collections::BTreeSet;
 
 use cairn_protocol::ids::{ChunkId, InodeId};
-use cairn_protocol::snapshot::{DIRECTORY_NAME, DIRECTORY_SLOT, in_slot, slot};
+use cairn_protocol::snapshot::{in_slot, slot};
 
-use crate::namespace::{owner_of_map, tail};
+use crate::namespace::{NameSearch, Whereabouts, owner_of_map, tail};
 use crate::store::chunk_use::{self, UseOwner};
-use crate::store::records::InodeRecord;
 use crate::store::{
     KeyKind, MAP_OWNERS, ORPHANS, Read, SnapshotReader, StoreError, dirent, extent, history, inode,
-    link, snapshot, trash,
+    snapshot,
 };
-
-/// Entries of a directory that are searched for a file's name, and the depth of a path.
-const NAMES_MAX: usize = 100_000;
-const DEPTH_MAX: usize = 2_048;
-
-/// Where a file is found.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum FileName {
-    /// The path of a live file, or a path through `.snapshot`.
-    Path(Vec<u8>),
-    /// The former path of a file in the trash.
-    Trash(Vec<u8>),
-    Unknown,
-}
 
 /// The files that these owners are. A record that is kept for snapshots stands for a version in
 /// each snapshot of its time, whether or not the file lies in that snapshot's tree.
@@ -60,19 +45,11 @@ pub(super) fn files_of(
     Ok(files.into_iter().collect())
 }
 
-/// One name of a live or deleted file, or of a version in a snapshot.
-pub(super) fn of_file(read: &impl Read, file: InodeId) -> Result<FileName, StoreError> {
-    match slot(file.0) {
-        0 => of_inode(read, file),
-        _ => of_inode(&SnapshotReader::new(read), file),
-    }
-}
-
 /// The path of a live file; empty if none is found.
 pub(crate) fn path_of(read: &impl Read, file: InodeId) -> Result<Vec<u8>, StoreError> {
-    Ok(match of_file(read, file)? {
-        FileName::Path(path) => path,
-        FileName::Trash(_) | FileName::Unknown => Vec::new(),
+    Ok(match NameSearch::complete().locate(read, file)? {
+        Whereabouts::Path(path) => path,
+        Whereabouts::Trash(_) | Whereabouts::Unknown => Vec::new(),
     })
 }
 
@@ -85,16 +62,17 @@ pub(crate) fn describe_users(read: &impl Read, id: ChunkId) -> Result<String, St
         Ok(owners.len() <= SHOWN_MAX)
     })?;
     let (files, mut texts) = (files_of(read, &owners)?, Vec::new());
+    let mut search = NameSearch::complete();
     for &file in files.iter().take(SHOWN_MAX) {
         let quoted = |path: Vec<u8>| format!("{:?}", String::from_utf8_lossy(&path));
         let claims = ORPHANS.get(read, file)?.unwrap_or_default().claims;
-        texts.push(match (of_file(read, file)?, claims.first()) {
-            (FileName::Path(path), _) => quoted(path),
-            (FileName::Trash(path), _) => format!("{} in the trash", quoted(path)),
-            (FileName::Unknown, Some(client)) => {
+        texts.push(match (search.locate(read, file)?, claims.first()) {
+            (Whereabouts::Path(path), _) => quoted(path),
+            (Whereabouts::Trash(path), _) => format!("{} in the trash", quoted(path)),
+            (Whereabouts::Unknown, Some(client)) => {
                 format!("a file without a name that client {client} has open")
             }
-            (FileName::Unknown, None) => format!("inode {file}"),
+            (Whereabouts::Unknown, None) => format!("inode {file}"),
         });
     }
     texts.extend((files.len() > SHOWN_MAX).then(|| "others".to_owned()));
@@ -147,59 +125,4 @@ pub(super) fn exists(read: &impl Read, path: &[u8]) -> Result<bool, StoreError> 
         }
     }
     Ok(true)
-}
-
-fn of_inode(read: &impl Read, mut here: InodeId) -> Result<FileName, StoreError> {
-    let (mut names, mut is_deleted) = (Vec::new(), false);
-    while here != InodeId::ROOT {
-        let step = match inode::get(read, here)? {
-            // A snapshot does not show the trash.
-            Some(record) if record.trash_entry != 0 && slot(here.0) == 0 => {
-                is_deleted = true;
-                let entry = trash::get(read, record.trash_entry)?;
-                entry.map(|entry| (InodeId(entry.directory), entry.name))
-            }
-            Some(record) => parent_and_name(read, here, &record)?,
-            None => None,
-        };
-        let Some((parent, name)) = step.filter(|_| names.len() < DEPTH_MAX) else {
-            return Ok(FileName::Unknown);
-        };
-        names.push(name);
-        here = parent;
-    }
-    names.push(Vec::new());
-    names.reverse();
-    let path = names.join(&b'/');
-    Ok(if is_deleted {
-        FileName::Trash(path)
-    } else {
-        FileName::Path(path)
-    })
-}
-
-fn parent_and_name(
-    read: &impl Read,
-    id: InodeId,
-    record: &InodeRecord,
-) -> Result<Option<(InodeId, Vec<u8>)>, StoreError> {
-    let mut parent = InodeId(record.parent);
-    if slot(id.0) == DIRECTORY_SLOT {
-        return Ok(Some((parent, DIRECTORY_NAME.to_vec())));
-    }
-    if record.has_lost_name && slot(id.0) == 0 {
-        link::scan(read, id, &mut |directory, _| {
-            parent = directory;
-            Ok(false)
-        })?;
-    }
-    let (mut found, mut scanned) = (None, 0);
-    dirent::scan(read, parent, b"", &mut |name, entry| {
-        if entry.inode == id.0 {
-            found = Some((parent, name.to_vec()));
-        }
-        scanned += 1;
-        Ok(found.is_none() && scanned < NAMES_MAX)
-    })?;
-    Ok(found)
 }

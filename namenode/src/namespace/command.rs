@@ -403,10 +403,10 @@ pub struct ClientCommand {
     /// Set while other sessions may hold shared delegations that only the leader knows. Level 10.
     #[prost(message, optional, tag = "210")]
     pub clearance: Option<Clearance>,
-    /// As in `MutateRequestExtension`. Level 15.
+    /// As in `MutateRequest`. Level 15.
     #[prost(message, optional, boxed, tag = "400")]
     pub journal: Option<Box<JournalBatch>>,
-    /// As in `MutateRequestExtension`. Level 15.
+    /// As in `MutateRequest`. Level 15.
     #[prost(message, optional, boxed, tag = "440")]
     pub expiry: Option<Box<cairn_protocol::messages::expiry::ExpiryChange>>,
 }

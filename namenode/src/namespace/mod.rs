@@ -91,6 +91,7 @@ pub use read::{
     check_remove_tree, find_name, hidden_states, list_trash, query, query_anonymously,
     retain_reachable,
 };
+pub(crate) use read::{NameSearch, Whereabouts};
 pub(crate) use read::{fragments, mirrors, unnamed};
 pub(crate) use replication::{is_generous, wanted_by};
 pub use shared::{is_shareable, is_shared_by_others};

@@ -71,6 +71,7 @@ impl Properties {
             Kind::AcquireLease(_) | Kind::EndLease(_) => since(level::HDFS),
             Kind::RestoreTrash(_) => since(level::TRASH).growing(),
             Kind::PurgeTrash(_) | Kind::SetTrashExempt(_) => since(level::TRASH),
+            Kind::SetProperties(_) => since(level::V0_6),
             Kind::SetQuota(_) => since(level::QUOTAS),
             Kind::PutObject(_) => since(level::S3).growing().nestable(),
             Kind::DeleteObject(_) => since(level::S3).nestable(),

@@ -59,14 +59,10 @@ impl NamenodeService {
         self.require_superuser(principal, caller, "add a namenode")
             .await?;
         self.group.require_leader()?;
-        let greeting = self
-            .group
-            .greet_with(&address, "", Default::default())
-            .await?;
-        let them = greeting.base;
+        let them = self.group.greet(&address, "").await?;
         self.check_level_of(&them)?;
         if self.founded_cluster()?.requires_encryption {
-            let report = greeting.extension.encryption.unwrap_or_default();
+            let report = them.encryption.clone().unwrap_or_default();
             super::encryption::check_namenode(&address, &report)?;
         }
         let members = self.group.members();

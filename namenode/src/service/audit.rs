@@ -8,7 +8,6 @@ use cairn_daemon::audit::{AuditLog, milliseconds};
 use cairn_protocol::messages::admin::SlowRequest;
 use cairn_protocol::messages::common::{Caller, Location};
 use cairn_protocol::messages::expiry::ExpiryAction;
-use cairn_protocol::messages::journal::MutateRequestExtension;
 use cairn_protocol::messages::object::ObjectLocation;
 use cairn_protocol::messages::operation::{
     Commit, CommitExtent, Operation, OperationKind, SetAttributes,
@@ -87,8 +86,8 @@ impl Asked {
     }
 
     /// Adds the change of an expiry policy, if the request has one.
-    pub fn with_expiry(mut self, extension: &MutateRequestExtension) -> Self {
-        let (operation, policy) = match extension.expiry.as_deref() {
+    pub fn with_expiry(mut self, request: &MutateRequest) -> Self {
+        let (operation, policy) = match request.expiry.as_deref() {
             Some(it) if it.action() == ExpiryAction::Set => ("set expiry", &it.policy),
             Some(it) if it.action() == ExpiryAction::Clear => ("clear expiry", &it.policy),
             _ => return self,
@@ -240,6 +239,14 @@ fn describe(operation: &Operation, uid: u32, changes: &mut Vec<Change>) {
             &it.location,
             format!("exempt={}", it.exempt),
         ),
+        OperationKind::SetProperties(it) => {
+            let names = Vec::from_iter(it.mask().map(|property| property.name()));
+            one(
+                "set properties",
+                &it.location,
+                format!("properties={names:?}"),
+            )
+        }
         OperationKind::SetQuota(it) => {
             let limits = [("names", it.names), ("space", it.space)]
                 .into_iter()

@@ -158,12 +158,10 @@ impl NamenodeService {
         self.require_superuser(principal, caller, "end a backup")
             .await?;
         self.exports.lock().remove(&backup);
-        let releases_converted =
-            hold_ms.is_none() && self.has_level(cairn_protocol::level::STORAGE)?;
         self.commit(CommandKind::EndBackup(EndBackup {
             backup,
             hold_ms,
-            releases_converted,
+            releases_converted: hold_ms.is_none(),
         }))
         .await?;
         Ok(Reply::new(&AdminReply {}))

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::{ChunkId, InodeId};
 use cairn_protocol::messages::common::{Caller, Location};
 use cairn_protocol::messages::operation::{
@@ -11,7 +12,6 @@ use cairn_protocol::messages::operation::{
     RenameMode,
 };
 use cairn_protocol::rpc::RpcError;
-use cairn_protocol::{ErrorCode, level};
 use futures::stream::{self, StreamExt, TryStreamExt};
 
 use super::{NamenodeService, internal};
@@ -139,7 +139,35 @@ impl<R: Read> Planner<'_, R> {
                 it.operations.iter().try_for_each(|it| self.add(it))?
             }
             Kind::WriteBehind(it) => it.steps.iter().try_for_each(|it| self.add(&it.operation))?,
-            _ => {}
+            // These neither commit bytes, nor publish, share or build on unsynced ones.
+            Kind::Mkdir(_)
+            | Kind::Symlink(_)
+            | Kind::Unlink(_)
+            | Kind::Rmdir(_)
+            | Kind::RemoveTree(_)
+            | Kind::SetAttributes(_)
+            | Kind::SetProperties(_)
+            | Kind::SetXattr(_)
+            | Kind::RemoveXattr(_)
+            | Kind::SetQuota(_)
+            | Kind::SetTrashExempt(_)
+            | Kind::RestoreTrash(_)
+            | Kind::PurgeTrash(_)
+            | Kind::ChangeSnapshots(_)
+            | Kind::StageObject(_)
+            | Kind::DeleteObject(_)
+            | Kind::AllocateChunk(_)
+            | Kind::ReturnChunk(_)
+            | Kind::SealChunk(_)
+            | Kind::ClaimInode(_)
+            | Kind::ReleaseInode(_)
+            | Kind::ReserveInodes(_)
+            | Kind::AcquireLease(_)
+            | Kind::SetLock(_)
+            | Kind::Delegate(_)
+            | Kind::Share(_)
+            | Kind::NoteReads(_)
+            | Kind::CloseSession(_) => {}
         }
         Ok(())
     }
@@ -229,10 +257,7 @@ impl NamenodeService {
             planner.add(&command.operation).map_err(internal)?;
             planner.plan
         };
-        if (plan.uncommitted.is_empty() && plan.tails.is_empty())
-            || !self.has_level(level::V0_5)?
-            || self.is_remembered(command)?
-        {
+        if (plan.uncommitted.is_empty() && plan.tails.is_empty()) || self.is_remembered(command)? {
             return Ok(());
         }
         Box::pin(

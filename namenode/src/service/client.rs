@@ -3,22 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_protocol::extension::Extended;
 use cairn_protocol::ids::SessionId;
-use cairn_protocol::messages::clients::OpenSessionRequestExtension;
 use cairn_protocol::messages::common::Caller;
-use cairn_protocol::messages::encryption::EncryptionExtension;
-use cairn_protocol::messages::expiry::{KeepAliveRequestExtension, OPEN_FILES_MAX};
-use cairn_protocol::messages::journal::MutateRequestExtension;
+use cairn_protocol::messages::expiry::OPEN_FILES_MAX;
 use cairn_protocol::messages::lock::SetLock;
 use cairn_protocol::messages::operation::{OperationKind, OutcomeKind, OutcomeValue};
-use cairn_protocol::messages::reachability::ReportReplicasReplyExtension;
 use cairn_protocol::messages::session::{
     ClusterInfo, KeepAliveReply, KeepAliveRequest, MutateReply, MutateRequest, NamenodeAddress,
     OpenSessionReply, OpenSessionRequest, ReportReplicasReply, ReportReplicasRequest,
 };
 use cairn_protocol::rpc::{Peer, Reply, Request, RpcError};
-use cairn_protocol::{ErrorCode, Failure, level};
+use cairn_protocol::{ErrorCode, Failure};
 
 use super::audit::Asked;
 use super::barrier::Need;
@@ -48,9 +43,8 @@ const GATEWAY: &str = "gateway ";
 
 impl NamenodeService {
     pub(super) fn cluster_info(&self) -> Result<Reply, RpcError> {
-        let mut encryption = EncryptionExtension::default();
         // Read first, so that the record is at least this new.
-        encryption.applied_index = self.group.state().applied_log_id().map_or(0, |it| it.index);
+        let applied_index = self.group.state().applied_log_id().map_or(0, |it| it.index);
         let store = self.group.state().store();
         let cluster = store.snapshot().cluster_record().map_err(internal)?;
         let time_ms = grants::cluster_time_ms(self.group.clock(), &cluster);
@@ -76,7 +70,6 @@ impl NamenodeService {
             .collect();
         let leadership = self.group.leadership().borrow().clone();
         let is_isolated = leadership.ready && self.group.require_majority().is_err();
-        encryption.is_required = cluster.requires_encryption;
         let info = ClusterInfo {
             cluster_id: cluster.cluster_id,
             namenodes,
@@ -87,8 +80,10 @@ impl NamenodeService {
             term: leadership.term,
             level: cluster.feature_level,
             gateway_ports: self.gateway_ports.clone(),
+            requires_encryption: cluster.requires_encryption,
+            applied_index,
         };
-        Ok(Reply::new(&Extended::new(info, encryption)))
+        Ok(Reply::new(&info))
     }
 
     pub(super) async fn open_session(
@@ -97,13 +92,12 @@ impl NamenodeService {
         principal: &Principal,
         request: Request,
     ) -> Result<Reply, RpcError> {
-        let request: Extended<OpenSessionRequest, OpenSessionRequestExtension> =
-            request.decode()?;
         let OpenSessionRequest {
             client_name,
             nonce,
             resumes,
-        } = request.base;
+            description,
+        } = request.decode()?;
         self.group.require_leader()?;
         let is_mount = client_name.starts_with(MOUNT);
         if client_name.len() > CLIENT_NAME_BYTES_MAX || nonce.len() != 16 {
@@ -126,7 +120,7 @@ impl NamenodeService {
             return Err(failure.into());
         }
         let session = proposed.outcome.id;
-        let description = request.extension.description.map(sanitized);
+        let description = description.map(sanitized);
         self.controllers
             .keep_alive(SessionId(session), OpenFiles::default(), description);
         if is_mount && let Ok(term) = self.group.require_leader() {
@@ -143,8 +137,11 @@ impl NamenodeService {
         principal: &Principal,
         request: Request,
     ) -> Result<Reply, RpcError> {
-        let request: Extended<KeepAliveRequest, KeepAliveRequestExtension> = request.decode()?;
-        let (session, reported) = (request.base.session, request.extension.open_files);
+        let KeepAliveRequest {
+            session,
+            open_files: reported,
+            description,
+        } = request.decode()?;
         let open_files = OpenFiles {
             inodes: reported[..reported.len().min(OPEN_FILES_MAX)].to_vec(),
             user: match principal {
@@ -156,7 +153,7 @@ impl NamenodeService {
         self.group.require_leader()?;
         // Who was deposed without having heard of it must not say that a session lives: another may hold its locks by now.
         self.group.linearize().await?;
-        let description = request.extension.description.map(sanitized);
+        let description = description.map(sanitized);
         if !self
             .controllers
             .keep_alive(SessionId(session), open_files, description)
@@ -201,22 +198,16 @@ impl NamenodeService {
         principal: &Principal,
         request: Request,
     ) -> Result<Reply, RpcError> {
-        let Extended::<MutateRequest, MutateRequestExtension> {
-            base: change,
-            extension,
-            ..
-        } = request.decode()?;
+        let change: MutateRequest = request.decode()?;
         let begun = self.waiting_changes.begin(&change);
         let log = self.audit_log.as_ref();
         let asked = log.map(|log| {
             (
                 log,
-                Asked::new(peer, principal, &change).with_expiry(&extension),
+                Asked::new(peer, principal, &change).with_expiry(&change),
             )
         });
-        let result = self
-            .mutate(&peer.address, principal, change, extension)
-            .await;
+        let result = self.mutate(&peer.address, principal, change).await;
         let failure = result.as_ref().err();
         if let Some((log, asked)) = asked {
             asked.end(log, &self.clock, failure);
@@ -247,7 +238,6 @@ impl NamenodeService {
         from: &str,
         principal: &Principal,
         request: MutateRequest,
-        extension: MutateRequestExtension,
     ) -> Result<Reply, RpcError> {
         let (caller, handles) = self.caller_and_handles(principal, request.caller).await?;
         // The leader knows every session that anybody was told of: nobody is there before its owner.
@@ -283,14 +273,14 @@ impl NamenodeService {
             unproved,
             request_key: request.request_key,
             inherits_group: request.inherits_group,
-            skips_trash: request.skips_trash && self.has_level(level::TRASH)?,
-            origins: self.accepted_origins(request.origins)?,
+            skips_trash: request.skips_trash,
+            origins: request.origins,
             respects_leases: request.respects_leases,
-            journal: extension.journal.map(Box::new),
-            expiry: extension.expiry,
+            journal: request.journal.map(Box::new),
+            expiry: request.expiry,
             ..ClientCommand::default()
         };
-        let payer = Payer::new(from, &command.caller, extension.charged_uid);
+        let payer = Payer::new(from, &command.caller, request.charged_uid);
         let mut to_recall = self.admit_mutation(payer, &command).await?;
         self.prepare(payer, &mut command).await?;
         let proposed = self
@@ -376,16 +366,9 @@ impl NamenodeService {
         }
         self.group.require_leader()?;
         self.controllers.report_failed(&replicas);
-        let mut reply = Extended::new(
-            ReportReplicasReply {},
-            ReportReplicasReplyExtension::default(),
-        );
-        reply.extension.absent = replicas.iter().map(|it| it.datanode).collect();
-        reply
-            .extension
-            .absent
-            .retain(|&it| self.controllers.is_absent(it));
-        Ok(Reply::new(&reply))
+        let mut absent = Vec::from_iter(replicas.iter().map(|it| it.datanode));
+        absent.retain(|&it| self.controllers.is_absent(it));
+        Ok(Reply::new(&ReportReplicasReply { absent }))
     }
 }
 

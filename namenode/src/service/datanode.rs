@@ -1,13 +1,10 @@
 //! Registration, heartbeats and reports of datanodes.
 
-use cairn_protocol::extension::Extended;
 use cairn_protocol::ids::DatanodeId;
 use cairn_protocol::messages::datanode::{
-    ClusterDirections, HeartbeatReply, HeartbeatReplyExtension, HeartbeatRequest,
-    HeartbeatRequestExtension, LogMark, RegisterDatanodeReply, RegisterDatanodeRequest,
-    ReplicaReportReply, ReplicaReportRequest,
+    ClusterDirections, HeartbeatReply, HeartbeatRequest, LogMark, RegisterDatanodeReply,
+    RegisterDatanodeRequest, ReplicaReportReply, ReplicaReportRequest,
 };
-use cairn_protocol::messages::encryption::{EncryptionExtension, EncryptionReportExtension};
 use cairn_protocol::net::{Certificate, Proof};
 use cairn_protocol::rpc::{Peer, Reply, Request, RpcError};
 use cairn_protocol::{ErrorCode, level};
@@ -31,10 +28,9 @@ impl NamenodeService {
         peer: &Peer,
         request: Request,
     ) -> Result<Reply, RpcError> {
-        let request: Extended<RegisterDatanodeRequest, EncryptionReportExtension> =
-            request.decode()?;
-        let mark = self.note_mark(request.base.mark.as_ref());
-        let (request, report) = (request.base, request.extension.encryption);
+        let mut request: RegisterDatanodeRequest = request.decode()?;
+        let mark = self.note_mark(request.mark.as_ref());
+        let report = request.encryption.take().unwrap_or_default();
         self.monitor.callers().note(request.datanode);
         let term = self.group.require_majority()?;
         check_registration(&request)?;
@@ -62,12 +58,9 @@ impl NamenodeService {
             false => CommandKind::RegisterDatanode(register),
         };
         let datanode = DatanodeId(self.commit(command).await?.id);
-        let mut encryption = EncryptionExtension::default();
-        encryption.is_recorded = self
-            .record_encryption(datanode, report.unwrap_or_default())
-            .await?;
+        self.record_encryption(datanode, report).await?;
         // Read after the report is stored: a later requirement has then seen that report.
-        encryption.is_required = self.founded_cluster()?.requires_encryption;
+        let requires_encryption = self.founded_cluster()?.requires_encryption;
         let is_ahead = match mark {
             Some(mark) => Box::pin(self.group.lacks(&mark)).await,
             None => false,
@@ -79,8 +72,10 @@ impl NamenodeService {
             cluster_id: cluster.cluster_id,
             directions,
             adopted,
+            requires_encryption,
+            is_encryption_recorded: true,
         };
-        Ok(Reply::new(&Extended::new(reply, encryption)))
+        Ok(Reply::new(&reply))
     }
 
     /// Lets a datanode's mark count in elections, and returns it, unless it is another cluster's.
@@ -122,10 +117,8 @@ impl NamenodeService {
     }
 
     pub(super) async fn heartbeat(&self, request: Request) -> Result<Reply, RpcError> {
-        let EncryptionReportExtension { encryption, .. } = request.decode()?;
-        let request: Extended<HeartbeatRequest, HeartbeatRequestExtension> = request.decode()?;
-        self.note_mark(request.base.mark.as_ref());
-        let (request, extension) = (request.base, request.extension);
+        let mut request: HeartbeatRequest = request.decode()?;
+        self.note_mark(request.mark.as_ref());
         self.monitor.callers().note(request.datanode);
         let term = self.group.require_majority()?;
         if request.changed.len() > CHANGED_MAX {
@@ -136,7 +129,7 @@ impl NamenodeService {
             return Err(RpcError::new(ErrorCode::TooLarge, message));
         }
         self.controllers.heartbeat(&request)?;
-        if let Some(report) = encryption {
+        if let Some(report) = request.encryption.take() {
             Box::pin(self.record_encryption(request.datanode.into(), report)).await?;
         }
         let directions = self.directions(term, DatanodeId(request.datanode))?;
@@ -145,16 +138,16 @@ impl NamenodeService {
             true => Box::pin(self.group.mark(&cluster.cluster_id)).await,
             false => None,
         };
-        let mut reply = Extended::new(
-            HeartbeatReply { directions, mark },
-            HeartbeatReplyExtension::default(),
-        );
-        reply.extension.level = cluster.feature_level;
-        reply.extension.requires_encryption = cluster.requires_encryption;
-        reply.extension.unready = self
+        let unready = self
             .controllers
-            .readiness_objection(request.datanode.into(), extension.is_refilling)?;
-        Ok(Reply::new(&reply))
+            .readiness_objection(request.datanode.into(), request.is_refilling)?;
+        Ok(Reply::new(&HeartbeatReply {
+            directions,
+            mark,
+            unready,
+            level: cluster.feature_level,
+            requires_encryption: cluster.requires_encryption,
+        }))
     }
 
     pub(super) async fn replica_report(&self, request: Request) -> Result<Reply, RpcError> {

@@ -3,12 +3,9 @@
 use std::time::Duration;
 
 use cairn_protocol::ErrorCode;
-use cairn_protocol::extension::Extended;
 use cairn_protocol::ids::DatanodeId;
-use cairn_protocol::messages::admin::{AdminReply, DatanodeAdminState, SetDatanodeStateRequest};
-use cairn_protocol::messages::margin::{
-    AdminReplyExtension, OkToStopRequest, SetDatanodeStateRequestExtension, StopAssessment,
-};
+use cairn_protocol::messages::admin::{DatanodeAdminState, SetDatanodeStateRequest};
+use cairn_protocol::messages::margin::{OkToStopRequest, SetDatanodeStateReply, StopAssessment};
 use cairn_protocol::rpc::{Reply, Request, RpcError};
 use tokio::time::timeout;
 
@@ -52,17 +49,16 @@ impl NamenodeService {
         principal: &Principal,
         request: Request,
     ) -> Result<Reply, RpcError> {
-        let request: Extended<SetDatanodeStateRequest, SetDatanodeStateRequestExtension> =
-            request.decode()?;
+        let request: SetDatanodeStateRequest = request.decode()?;
         let SetDatanodeStateRequest {
             datanode,
             state,
             forget,
             ..
-        } = request.base;
+        } = request;
         self.require_superuser(
             principal,
-            request.base.caller.clone(),
+            request.caller.clone(),
             "change a datanode's state",
         )
         .await?;
@@ -72,20 +68,23 @@ impl NamenodeService {
             if forget || state != DatanodeAdminState::InService as i32 {
                 _turn = Some(self.changing_datanodes.lock().await);
             }
-            self.risks_of(&request.base).await
+            self.risks_of(&request).await
         };
-        let mut reply = Extended::new(AdminReply {}, AdminReplyExtension::default());
-        reply.extension.risks = match request.extension.force {
-            false => check.await?,
-            true => match timeout(FORCED_CHECK_MAX, check).await {
-                Ok(Ok(risks)) => risks,
-                Ok(Err(error)) => vec![format!("the risk is unknown: {}", error.failure.message)],
-                Err(_) => vec!["the risk is unknown: its check takes too long".to_owned()],
+        let reply = SetDatanodeStateReply {
+            risks: match request.force {
+                false => check.await?,
+                true => match timeout(FORCED_CHECK_MAX, check).await {
+                    Ok(Ok(risks)) => risks,
+                    Ok(Err(error)) => {
+                        vec![format!("the risk is unknown: {}", error.failure.message)]
+                    }
+                    Err(_) => vec!["the risk is unknown: its check takes too long".to_owned()],
+                },
             },
         };
-        let risks = reply.extension.risks.join("; ");
+        let risks = reply.risks.join("; ");
         if !risks.is_empty() {
-            if !request.extension.force {
+            if !request.force {
                 let message = format!(
                     "{risks}. Bring other datanodes back, wait for the repair (dfs status), or accept that with --force"
                 );

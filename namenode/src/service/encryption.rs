@@ -1,13 +1,13 @@
 //! Collects the nodes' reports on encryption at rest, and sets the requirement (ADR 61).
 
 use cairn_daemon::blocking;
+use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::DatanodeId;
 use cairn_protocol::messages::encryption::{
     EncryptionKind, EncryptionReport, EncryptionStatusReply, EncryptionStatusRequest,
     NodeEncryption, RequireEncryptionRequest,
 };
 use cairn_protocol::rpc::{Reply, Request, RpcError};
-use cairn_protocol::{ErrorCode, level};
 use futures::future::join_all;
 use prost::Message;
 
@@ -20,15 +20,12 @@ use crate::store::{DATANODES, ENCRYPTION_REPORTS};
 const BYTES_MAX: usize = 256 << 10;
 
 impl NamenodeService {
-    /// Stores a datanode's report if it has changed. Returns false if the feature level is too low.
+    /// Stores a datanode's report if it has changed.
     pub(super) async fn record_encryption(
         &self,
         datanode: DatanodeId,
         mut report: EncryptionReport,
-    ) -> Result<bool, RpcError> {
-        if self.founded_cluster()?.feature_level < level::V0_5 {
-            return Ok(false);
-        }
+    ) -> Result<(), RpcError> {
         if report.encoded_len() > BYTES_MAX {
             let message = format!("the paths of the volumes exceed {BYTES_MAX} bytes");
             return Err(RpcError::new(ErrorCode::TooLarge, message));
@@ -49,7 +46,7 @@ impl NamenodeService {
             let command = RecordEncryption { datanode, report };
             self.commit(CommandKind::RecordEncryption(command)).await?;
         }
-        Ok(true)
+        Ok(())
     }
 
     pub(super) async fn encryption_status(
@@ -62,8 +59,10 @@ impl NamenodeService {
             .await?;
         self.group.require_leader()?;
         self.group.linearize().await?;
-        let mut page = EncryptionStatusReply::default();
-        page.is_required = self.is_encryption_required()?;
+        let mut page = EncryptionStatusReply {
+            is_required: self.founded_cluster()?.requires_encryption,
+            ..EncryptionStatusReply::default()
+        };
         if start == 0 {
             page.nodes = self.ask_namenodes().await;
         }
@@ -101,7 +100,6 @@ impl NamenodeService {
         self.require_superuser(principal, caller, "require encryption")
             .await?;
         self.group.require_leader()?;
-        self.is_encryption_required()?;
         if is_required {
             for node in self.ask_namenodes().await {
                 check_namenode(&node.address, &node.report)?;
@@ -112,13 +110,6 @@ impl NamenodeService {
         Ok(Reply::new(&()))
     }
 
-    /// Fails below the feature level at which datanodes report their encryption.
-    fn is_encryption_required(&self) -> Result<bool, RpcError> {
-        let cluster = self.founded_cluster()?;
-        crate::namespace::require_level(&cluster, level::V0_5)?;
-        Ok(cluster.requires_encryption)
-    }
-
     /// Asks every member. One that does not reply may have been moved since, so only a plain
     /// directory in its last reply still counts.
     async fn ask_namenodes(&self) -> Vec<NodeEncryption> {
@@ -126,13 +117,13 @@ impl NamenodeService {
         let asked = members.into_iter().map(async |member| {
             let report = match member.id == self.group.id() {
                 true => self.monitor.own_site().encryption,
-                false => match self
-                    .group
-                    .greet_with(&member.address, "", Default::default())
-                    .await
-                {
-                    Ok(reply) if reply.base.namenode == member.id => reply.extension.encryption,
-                    _ => self.monitor.site(member.id).encryption.map(outdated),
+                false => match self.group.greet(&member.address, "").await {
+                    Ok(reply) if reply.namenode == member.id => reply.encryption,
+                    _ => self
+                        .monitor
+                        .report(member.id)
+                        .and_then(|it| it.encryption)
+                        .map(outdated),
                 },
             };
             let mut node = NodeEncryption::default();

@@ -17,7 +17,6 @@ use crate::config::check_cluster_settings;
 use crate::namespace::command::{
     CommandKind, EndRecovery, RaiseLevel, SetBackgroundSettings, SetPaused, SetSettings,
 };
-use crate::namespace::require_level;
 use crate::store::Read;
 use crate::store::records::ClusterRecord;
 
@@ -59,7 +58,8 @@ impl NamenodeService {
         if self.current_record().await?.feature_level >= level {
             return Ok(Reply::new(&AdminReply {}));
         }
-        let mut obstacles = self.group.members_below(level).await;
+        let below = self.group.members_below(level).await;
+        let mut obstacles = Vec::from_iter(below.into_iter().map(|it| it.1));
         if level > level::SUPPORTED {
             obstacles.push(format!("namenode {} runs older software", self.address));
         }
@@ -134,10 +134,6 @@ impl NamenodeService {
     /// Validates a change and returns its result. The caller holds `changing_settings`.
     async fn changed_settings(&self, change: SettingsChange) -> Result<ClusterSettings, RpcError> {
         let cluster = self.current_record().await?;
-        // Older members would drop these fields. The default values change no stored byte.
-        if change.trash_retention_ms > Some(0) || change.protected_hardlinks == Some(true) {
-            require_level(&cluster, level::TRASH)?;
-        }
         let old = cluster.settings.unwrap_or_default();
         let settings = change.applied_to(&old);
         check_cluster_settings(&settings)

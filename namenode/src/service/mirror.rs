@@ -1,19 +1,18 @@
 //! Serves the records of mirrors, and the flush that precedes a demotion.
 
 use cairn_daemon::blocking;
+use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::{InodeId, SessionId};
 use cairn_protocol::messages::admin::AdminReply;
 use cairn_protocol::messages::mirror::{
     FlushMountsReply, FlushMountsRequest, GetMirrorReply, GetMirrorRequest, SetMirrorRequest,
 };
 use cairn_protocol::rpc::{Reply, Request, RpcError};
-use cairn_protocol::{ErrorCode, level};
 
 use super::principal::Principal;
 use super::{NamenodeService, internal};
 use crate::namespace::command::CommandKind;
 use crate::namespace::mirrors::is_any_below;
-use crate::namespace::require_level;
 use crate::store::{Read, SESSIONS, mirror};
 
 const ACTION: &str = "manage mirrors";
@@ -30,10 +29,6 @@ impl NamenodeService {
         self.group.linearize().await?;
         let store = self.group.state().store();
         let snapshot = store.snapshot();
-        require_level(
-            &snapshot.cluster_record().map_err(internal)?,
-            level::MIRRORS,
-        )?;
         let mirror = mirror::get(&snapshot, directory.into()).map_err(internal)?;
         Ok(Reply::new(&GetMirrorReply { mirror }))
     }
@@ -91,7 +86,6 @@ impl NamenodeService {
         self.group.require_leader()?;
         let store = self.group.state().store();
         let cluster = store.snapshot().cluster_record().map_err(internal)?;
-        require_level(&cluster, level::MIRRORS)?;
         if cluster.is_recovering() {
             let message = "the cluster is read-only until `dfs admin end-recovery`";
             return Err(RpcError::new(ErrorCode::NotPermitted, message));

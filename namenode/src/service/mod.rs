@@ -39,7 +39,6 @@ mod quorum;
 mod quota;
 mod recall;
 mod revocation;
-mod rewrite;
 mod s3_keys;
 mod sharing;
 mod slow;
@@ -63,7 +62,6 @@ use cairn_daemon::telemetry::Metrics;
 use cairn_daemon::users::NameService;
 use cairn_protocol::messages::admin::SlowRequest;
 use cairn_protocol::messages::common::{CertificateExpiry, FailureInfo};
-use cairn_protocol::method::{AnyMethod, MethodExtension};
 use cairn_protocol::net::Proof;
 use cairn_protocol::rpc::{FramedStream, Hello, Peer, Reply, Request, RpcError, Service};
 use cairn_protocol::{ErrorCode, Failure, Method};
@@ -219,15 +217,14 @@ impl NamenodeService {
     }
 
     async fn dispatch(&self, peer: &Peer, request: Request) -> Result<Reply, RpcError> {
-        let method =
-            AnyMethod::from_number(request.method).ok_or_else(|| unknown_method(&request))?;
+        let method = Method::from_number(request.method).ok_or_else(|| unknown_method(&request))?;
         if peer.proof == Proof::Anonymous && peer.hello.token.is_empty() {
             // The connection stays unproved, so the limits for strangers apply to it.
             match method {
-                AnyMethod::Base(Method::Login) => return Box::pin(self.login(peer, request)).await,
-                AnyMethod::Base(Method::Logout) => return self.logout(request).await,
-                AnyMethod::Base(Method::LoginMethods) => return self.login_methods(false),
-                AnyMethod::Extension(MethodExtension::RelayToIssuer) => {
+                Method::Login => return Box::pin(self.login(peer, request)).await,
+                Method::Logout => return self.logout(request).await,
+                Method::LoginMethods => return self.login_methods(false),
+                Method::RelayToIssuer => {
                     return Box::pin(self.relay_to_issuer(request)).await;
                 }
                 _ => {}
@@ -241,55 +238,7 @@ impl NamenodeService {
             }
         };
         peer.standing.prove();
-        let result = match method {
-            AnyMethod::Base(method) => self.answer(peer, &principal, method, request).await,
-            AnyMethod::Extension(MethodExtension::OkToStop) => {
-                Box::pin(self.ok_to_stop(&principal, request)).await
-            }
-            AnyMethod::Extension(MethodExtension::FindLostFiles) => {
-                Box::pin(self.find_lost_files(&peer.address, &principal, request)).await
-            }
-            AnyMethod::Extension(MethodExtension::RelayToIssuer) => {
-                Box::pin(self.relay_to_issuer(request)).await
-            }
-            AnyMethod::Extension(MethodExtension::ListExpiry) => {
-                Box::pin(self.list_expiry(&peer.address, &principal, request)).await
-            }
-            AnyMethod::Extension(MethodExtension::HiddenState) => {
-                Box::pin(self.hidden_state(&peer.address, &principal, request)).await
-            }
-            AnyMethod::Extension(MethodExtension::FindExpired) => {
-                Box::pin(self.find_expired(&peer.address, &principal, request)).await
-            }
-            AnyMethod::Extension(MethodExtension::Top) => {
-                Box::pin(self.top(&principal, request)).await
-            }
-            AnyMethod::Extension(MethodExtension::RateLimits) => {
-                Box::pin(self.rate_limits(&principal, request)).await
-            }
-            AnyMethod::Extension(MethodExtension::ListBindings) => {
-                Box::pin(self.list_bindings(&principal, request)).await
-            }
-            AnyMethod::Extension(MethodExtension::SetBinding) => {
-                Box::pin(self.set_binding(&principal, request)).await
-            }
-            AnyMethod::Extension(MethodExtension::ListClients) => {
-                Box::pin(self.list_clients(&peer.address, &principal, request)).await
-            }
-            AnyMethod::Extension(MethodExtension::EvictClient) => {
-                Box::pin(self.evict_client(&principal, request)).await
-            }
-            AnyMethod::Extension(MethodExtension::EncryptionStatus) => {
-                Box::pin(self.encryption_status(&principal, request)).await
-            }
-            AnyMethod::Extension(MethodExtension::RequireEncryption) => {
-                Box::pin(self.require_encryption(&principal, request)).await
-            }
-            AnyMethod::Extension(MethodExtension::Compact) => {
-                Box::pin(self.compact(&principal, request)).await
-            }
-            _ => Err(unknown_method(&request)),
-        };
+        let result = self.answer(peer, &principal, method, request).await;
         self.audit(peer, Some(&principal), method, result.as_ref().err());
         result.map_err(|error| self.redirect_if_damaged(error))
     }
@@ -393,10 +342,36 @@ impl NamenodeService {
             Method::ListTokens => self.list_tokens(principal, request).await,
             Method::ChangeToken => self.change_token(principal, request).await,
             Method::WhoAmI => self.who_am_i(principal, request).await,
+            Method::OkToStop => Box::pin(self.ok_to_stop(principal, request)).await,
+            Method::FindLostFiles => {
+                Box::pin(self.find_lost_files(&peer.address, principal, request)).await
+            }
+            Method::RelayToIssuer => Box::pin(self.relay_to_issuer(request)).await,
+            Method::ListExpiry => {
+                Box::pin(self.list_expiry(&peer.address, principal, request)).await
+            }
+            Method::HiddenState => {
+                Box::pin(self.hidden_state(&peer.address, principal, request)).await
+            }
+            Method::FindExpired => {
+                Box::pin(self.find_expired(&peer.address, principal, request)).await
+            }
+            Method::Top => Box::pin(self.top(principal, request)).await,
+            Method::RateLimits => Box::pin(self.rate_limits(principal, request)).await,
+            Method::ListBindings => Box::pin(self.list_bindings(principal, request)).await,
+            Method::SetBinding => Box::pin(self.set_binding(principal, request)).await,
+            Method::ListClients => {
+                Box::pin(self.list_clients(&peer.address, principal, request)).await
+            }
+            Method::EvictClient => Box::pin(self.evict_client(principal, request)).await,
+            Method::EncryptionStatus => Box::pin(self.encryption_status(principal, request)).await,
+            Method::RequireEncryption => {
+                Box::pin(self.require_encryption(principal, request)).await
+            }
+            Method::Compact => Box::pin(self.compact(principal, request)).await,
             Method::Greet => self.greet(request).await,
             Method::RaftAppend
             | Method::RaftVote
-            | Method::RaftSnapshot
             | Method::RaftSnapshotStep
             | Method::RaftTransfer
             | Method::RaftTerm
@@ -458,16 +433,15 @@ impl Service for NamenodeService {
             Method::Status,
             Method::StatusPage,
             Method::Background,
-            Method::RaftSnapshot,
             Method::RaftSnapshotStep,
             Method::ReplicaReport,
             Method::Changes,
             Method::Subscribe,
+            Method::FindLostFiles,
+            Method::Top,
         ]
         .into_iter()
         .any(|heavy| u16::from(heavy) == method)
-            || method == MethodExtension::FindLostFiles as u16
-            || method == MethodExtension::Top as u16
     }
 }
 

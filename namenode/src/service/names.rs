@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use cairn_daemon::blocking;
 use cairn_daemon::users::{NameService, NameServiceError};
+use cairn_protocol::ErrorCode;
 use cairn_protocol::limits::NAMES_PER_REQUEST_MAX;
 use cairn_protocol::messages::admin::AdminReply;
 use cairn_protocol::messages::names::{
@@ -18,14 +19,12 @@ use cairn_protocol::messages::names::{
 };
 use cairn_protocol::names::check_name;
 use cairn_protocol::rpc::{Reply, Request, RpcError};
-use cairn_protocol::{ErrorCode, level};
 use tokio::time::{Instant, timeout_at};
 
 use super::principal::Principal;
 use super::{NamenodeService, internal};
 use crate::namespace::command::{CommandKind, RegisterNames, RetireName};
-use crate::namespace::require_level;
-use crate::store::{self, Read, id_of_name};
+use crate::store::{self, id_of_name};
 
 /// How long one lookup waits for the name service. Users of the table must not depend on it.
 const ACCOUNTS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -77,7 +76,6 @@ impl NamenodeService {
     fn stored_names(&self, names: Vec<String>, ids: Vec<u32>) -> Result<Vec<NameEntry>, RpcError> {
         let store = self.group.state().store();
         let snapshot = store.snapshot();
-        require_level(&snapshot.cluster_record().map_err(internal)?, level::HDFS)?;
         let mut entries = Vec::new();
         for name in names {
             for kind in [NameKind::User, NameKind::Group] {
@@ -118,13 +116,11 @@ impl NamenodeService {
         for group in &groups {
             self.check_new_name(NameKind::Group, group).await?;
         }
-        let current = self.group.state().store().snapshot().feature_level();
-        let is_provisional = is_provisional && current.map_err(internal)? >= level::HADOOP;
         let command = RegisterNames {
             users,
             groups,
             is_provisional,
-            separates_groups: self.separates_groups()?,
+            separates_groups: self.separates_groups(),
         };
         self.commit(CommandKind::RegisterNames(command.clone()))
             .await?;

@@ -5,6 +5,7 @@ use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::{InodeId, Sequence, SessionId};
 use cairn_protocol::messages::common::{Caller, Location};
 use cairn_protocol::messages::operation::{CommitPlace, OperationKind};
+use cairn_protocol::messages::properties::Property;
 use cairn_protocol::rpc::RpcError;
 
 use super::client::op_error;
@@ -63,15 +64,18 @@ impl NamenodeService {
                 // The limit is then exact from the start.
                 self.controllers.settle_usage().await?;
             }
+            Some(OperationKind::SetProperties(set))
+                if caller.uid == 0 && set.mask().any(|it| it == Property::Quota) =>
+            {
+                self.controllers.settle_usage().await?;
+            }
             Some(OperationKind::SetLock(lock)) => {
                 self.clear_locks(caller, session, lock, &command.unproved)
                     .await?;
             }
             Some(OperationKind::Commit(commit)) if commit.place() == CommitPlace::Rewrite => {
-                if !self.is_remembered(command)? {
-                    self.check_rewrite(caller, commit).await?;
-                }
-                self.prepare_rewrite(session, commit).await?;
+                let message = "only the leader rewrites the extents of a file";
+                return Err(RpcError::new(ErrorCode::NotSupported, message));
             }
             Some(OperationKind::ChangeSnapshots(change)) if !self.is_remembered(command)? => {
                 self.prepare_snapshots(caller, change).await?;

@@ -3,7 +3,6 @@
 
 use cairn_protocol::messages::common::Caller;
 use cairn_protocol::messages::login::LOGIN_ROLE;
-use cairn_protocol::method::{AnyMethod, MethodExtension};
 use cairn_protocol::net::{Proof, Role};
 use cairn_protocol::rpc::{Hello, Peer, RpcError};
 use cairn_protocol::s3_key::is_gateway_token;
@@ -88,7 +87,6 @@ fn needed_role(method: Method) -> Option<Role> {
         Method::Greet
         | Method::RaftAppend
         | Method::RaftVote
-        | Method::RaftSnapshot
         | Method::RaftSnapshotStep
         | Method::RaftTransfer
         | Method::RaftTerm
@@ -119,10 +117,9 @@ impl NamenodeService {
     pub(super) async fn authenticate(
         &self,
         peer: &Peer,
-        method: AnyMethod,
+        method: Method,
     ) -> Result<Principal, RpcError> {
-        if let AnyMethod::Base(method) = method
-            && let Some(role) = needed_role(method)
+        if let Some(role) = needed_role(method)
             && !peer.proof.allows(role)
         {
             let message = format!(
@@ -300,7 +297,7 @@ impl NamenodeService {
         &self,
         peer: &Peer,
         principal: Option<&Principal>,
-        method: AnyMethod,
+        method: Method,
         refused: Option<&RpcError>,
     ) {
         if peer.proof == Proof::Clear {
@@ -314,34 +311,31 @@ impl NamenodeService {
         });
         let is_change = matches!(
             method,
-            AnyMethod::Base(
-                Method::AddNamenode
-                    | Method::RemoveNamenode
-                    | Method::TransferLeadership
-                    | Method::SetDatanodeState
-                    | Method::FoundCluster
-                    | Method::RaiseLevel
-                    | Method::SetSettings
-                    | Method::SetBackgroundSettings
-                    | Method::SetPaused
-                    | Method::EndRecovery
-                    | Method::BeginBackup
-                    | Method::EndBackup
-                    | Method::IssueToken
-                    | Method::IssueS3Key
-                    | Method::IssueDelegationToken
-                    | Method::RevokeUser
-                    | Method::RotateTokenKey
-                    | Method::ChangeToken
-                    | Method::RegisterNames
-                    | Method::RetireName
-                    | Method::SetStoragePolicy
-                    | Method::SetMirror
-            ) | AnyMethod::Extension(
-                MethodExtension::SetBinding
-                    | MethodExtension::EvictClient
-                    | MethodExtension::RequireEncryption
-            )
+            Method::AddNamenode
+                | Method::RemoveNamenode
+                | Method::TransferLeadership
+                | Method::SetDatanodeState
+                | Method::FoundCluster
+                | Method::RaiseLevel
+                | Method::SetSettings
+                | Method::SetBackgroundSettings
+                | Method::SetPaused
+                | Method::EndRecovery
+                | Method::BeginBackup
+                | Method::EndBackup
+                | Method::IssueToken
+                | Method::IssueS3Key
+                | Method::IssueDelegationToken
+                | Method::RevokeUser
+                | Method::RotateTokenKey
+                | Method::ChangeToken
+                | Method::RegisterNames
+                | Method::RetireName
+                | Method::SetStoragePolicy
+                | Method::SetMirror
+                | Method::SetBinding
+                | Method::EvictClient
+                | Method::RequireEncryption
         );
         if !denied && !is_change {
             return;

@@ -5,9 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_protocol::ErrorCode;
-use cairn_protocol::extension::Extended;
 use cairn_protocol::messages::common::Caller;
-use cairn_protocol::messages::load::QueryRequestExtension;
 use cairn_protocol::messages::object::ObjectLocation;
 use cairn_protocol::messages::query::{
     Freshness, QueryKind, QueryReply, QueryRequest, QueryResult,
@@ -88,11 +86,7 @@ impl NamenodeService {
         principal: &Principal,
         request: Request,
     ) -> Result<Reply, RpcError> {
-        let Extended::<QueryRequest, QueryRequestExtension> {
-            base: mut request,
-            extension,
-            ..
-        } = request.decode()?;
+        let mut request: QueryRequest = request.decode()?;
         let anonymous = take_anonymous_scope(principal, &mut request.caller);
         let (mut caller, handles) = self.caller_and_handles(principal, request.caller).await?;
         if matches!(principal, Principal::Believed) {
@@ -129,7 +123,7 @@ impl NamenodeService {
             self.group.require_leader()?;
             self.controllers.settle_usage().await?;
         }
-        let payer = Payer::new(from, &caller, extension.charged_uid);
+        let payer = Payer::new(from, &caller, request.charged_uid);
         if !matches!(kind, QueryKind::Statfs(_)) {
             self.load.contention.record(payer.uid);
         }

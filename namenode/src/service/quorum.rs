@@ -67,7 +67,7 @@ impl NamenodeService {
         Vec::from_iter(voters.map(|member| {
             let site = match member.id == self.group.id() {
                 true => self.monitor.own_site(),
-                false => self.monitor.site(member.id),
+                false => self.monitor.report(member.id).unwrap_or_default(),
             };
             let (host, rack) = self.controllers.locate(&member.address, &site.host).unzip();
             Voter {

@@ -1,6 +1,5 @@
 //! Brings the totals of a tree up to date before it is moved below a quota (ADR 24).
 
-use cairn_protocol::level;
 use cairn_protocol::messages::common::Caller;
 use cairn_protocol::messages::operation::OperationKind;
 use cairn_protocol::rpc::RpcError;
@@ -50,7 +49,7 @@ impl NamenodeService {
             must_settle |= entering.is_some();
             to_flush = to_flush.or(entering.filter(|tree| tree.is_near_limit));
         }
-        if let Some(tree) = to_flush.filter(|_| cluster.feature_level >= level::SNAPSHOTS) {
+        if let Some(tree) = to_flush {
             self.controllers.flush_mounts(tree.root).await?;
         }
         if must_settle {

@@ -2,21 +2,19 @@
 
 use std::collections::BTreeSet;
 
-use cairn_protocol::extension::Extended;
+use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::login::{
-    API_CLIENT, LogoutReplyExtension, RevokeUserRequest, RotateTokenKeyRequest,
+    API_CLIENT, LogoutReply, RevokeUserRequest, RotateTokenKeyRequest,
 };
 use cairn_protocol::rpc::{Reply, Request, RpcError};
-use cairn_protocol::{ErrorCode, level};
 
 use super::login::SHARED_CLIENT;
 use super::principal::Principal;
 use super::tokens::{check_not_gateway_token, check_proved, info};
 use super::{NamenodeService, internal};
 use crate::namespace::command::{CommandKind, RevokeUserTokens, RotateUserKey};
-use crate::namespace::require_level;
 use crate::store::records::UserTokenRecord;
-use crate::store::{Read, TOKENS_OF_USER, USER_TOKENS};
+use crate::store::{TOKENS_OF_USER, USER_TOKENS};
 
 /// Tokens that one step examines.
 const PAGE_MAX: usize = 1000;
@@ -61,7 +59,7 @@ impl NamenodeService {
         let token: Vec<u8> = request.decode()?;
         self.group.require_leader()?;
         self.group.linearize().await?;
-        let mut ended = LogoutReplyExtension::default();
+        let mut ended = LogoutReply::default();
         match self
             .token_id(&token)
             .and_then(|id| Ok((id, self.token_record(id)?)))
@@ -107,15 +105,16 @@ impl NamenodeService {
             Err(error) if error.code() == ErrorCode::Internal => return Err(error),
             _ => {}
         }
-        Ok(Reply::new(&Extended::new(true, ended)))
+        ended.is_revoked = true;
+        Ok(Reply::new(&ended))
     }
 
     /// Lists the tokens that have ended with `parents`, and marks them for `dfs token list`.
     async fn revoke_descendants(
         &self,
         mut parents: BTreeSet<u64>,
-    ) -> Result<LogoutReplyExtension, RpcError> {
-        let mut reply = LogoutReplyExtension::default();
+    ) -> Result<LogoutReply, RpcError> {
+        let mut reply = LogoutReply::default();
         let count = self.revoke_matching(|id, record| {
             // A token's id is greater than its parent's.
             let has_ended = parents.contains(&record.parent) && parents.insert(id);
@@ -165,10 +164,6 @@ impl NamenodeService {
         self.group.require_leader()?;
         self.group.linearize().await?;
         let store = self.group.state().store();
-        require_level(
-            &store.snapshot().cluster_record().map_err(internal)?,
-            level::IDENTITY,
-        )?;
         let (mut next, mut count) = (0, 0);
         loop {
             let (mut seen, mut ids) = (0, Vec::new());

@@ -1,18 +1,18 @@
 //! What the leader does before and after it proposes a change of snapshots.
 
 use cairn_daemon::blocking;
+use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::admin::AdminReply;
 use cairn_protocol::messages::common::Caller;
 use cairn_protocol::messages::query::{QueryKind, QueryResult, Stat};
 use cairn_protocol::messages::snapshot::{ChangeSnapshots, FlushedRequest, SnapshotAction};
 use cairn_protocol::rpc::{Reply, Request, RpcError};
-use cairn_protocol::{ErrorCode, level};
 
 use super::client::op_error;
 use super::principal::Principal;
 use super::{NamenodeService, internal};
-use crate::namespace::{self, mirrors, require_level};
+use crate::namespace::{self, mirrors};
 use crate::store::{Read, mirror};
 
 impl NamenodeService {
@@ -24,7 +24,6 @@ impl NamenodeService {
     ) -> Result<(), RpcError> {
         let store = self.group.state().store();
         let cluster = store.snapshot().cluster_record().map_err(internal)?;
-        require_level(&cluster, level::SNAPSHOTS)?;
         if !cluster.links_ready {
             let message = "the upgrade is still indexing hard links, which snapshots need";
             return Err(RpcError::new(ErrorCode::Unavailable, message));
@@ -47,7 +46,7 @@ impl NamenodeService {
                 if let Some(mirror) = mirror.filter(|it| it.state().is_copy()) {
                     let prefix = mirror.snapshot_prefix();
                     let ends_round = matches!(&change.action, Some(SnapshotAction::Create(name)) if name.starts_with(prefix.as_bytes()));
-                    if ends_round && cluster.feature_level >= level::V0_4 {
+                    if ends_round {
                         blocking(move || {
                             mirrors::check_quotas(&store.snapshot(), it.inode.into())
                                 .map_err(op_error)

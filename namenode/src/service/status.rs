@@ -3,12 +3,10 @@
 use std::sync::PoisonError;
 
 use cairn_daemon::blocking;
-use cairn_protocol::extension::Extended;
 use cairn_protocol::ids::DatanodeId;
 use cairn_protocol::messages::admin::{
     GreetReply, GreetRequest, MetricsReply, NamenodeStatus, SlowRequest, StatusReply, StatusRequest,
 };
-use cairn_protocol::messages::reachability::GreetRequestExtension;
 use cairn_protocol::messages::status_page::{StatusDetail, StatusPageReply, StatusPageRequest};
 use cairn_protocol::rpc::{Reply, Request, RpcError};
 use cairn_protocol::{ErrorCode, level};
@@ -237,15 +235,12 @@ impl NamenodeService {
         let echo = request
             .payload
             .slice(..request.payload.len().min(PADDING.len()));
-        let request: Extended<GreetRequest, GreetRequestExtension> = request.decode()?;
-        let (
-            GreetRequest {
-                namenode,
-                address,
-                is_stopping,
-            },
+        let GreetRequest {
+            namenode,
+            address,
+            is_stopping,
             datanode,
-        ) = (request.base, request.extension.datanode);
+        } = request.decode()?;
         if namenode == self.group.id() && !address.is_empty() && address != self.address {
             tracing::error!(address, "another process has the id of this namenode");
             self.group.health().note_clone(address);
@@ -253,13 +248,12 @@ impl NamenodeService {
         if is_stopping {
             self.group.note_stop(namenode);
         }
-        let mut site = self.monitor.own_site();
-        site.reaches_datanode = !datanode.is_empty() && self.controllers.reaches(&datanode).await;
         let report = GreetReply {
+            reaches_datanode: !datanode.is_empty() && self.controllers.reaches(&datanode).await,
             in_group: self.group.is_initialized().await.map_err(internal)?,
             ..self.own_report()
         };
-        Ok(Reply::new(&Extended::new(report, site)).with_payload(echo))
+        Ok(Reply::new(&report).with_payload(echo))
     }
 
     /// Everything but `in_group`, which only the Raft library knows.
@@ -279,6 +273,7 @@ impl NamenodeService {
             certificates: *self.certificates.borrow(),
             requests: Some(self.counters.client_requests()),
             applied_index: Some(applied.map_or(0, |log_id| log_id.index)),
+            ..self.monitor.own_site()
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Serves storage policies, and the locations of stripes.
 
+use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::SessionId;
 use cairn_protocol::messages::admin::AdminReply;
 use cairn_protocol::messages::common::Caller;
@@ -8,14 +9,13 @@ use cairn_protocol::messages::storage::{
 };
 use cairn_protocol::messages::stripe::LocateStripeRequest;
 use cairn_protocol::rpc::{Reply, Request, RpcError};
-use cairn_protocol::{ErrorCode, level};
 
 use super::client::op_error;
 use super::load::{Charge, Payer};
 use super::principal::Principal;
 use super::{NamenodeService, grants, internal, outcome_failure, recall};
 use crate::namespace::command::{CommandKind, SetStoragePolicy};
-use crate::namespace::{OpError, effective_policy, require_level, storage_page};
+use crate::namespace::{OpError, effective_policy, storage_page};
 use crate::store::{CHUNKS, Read, Snapshot, stripe};
 
 impl NamenodeService {
@@ -44,7 +44,6 @@ impl NamenodeService {
             Payer::new(from, &caller, 0).for_request("storage"),
             move |read| {
                 let cluster = read.cluster_record()?;
-                require_level(&cluster, level::STORAGE)?;
                 if cluster.is_recovering() {
                     return Err(OpError::new(
                         ErrorCode::NotPermitted,

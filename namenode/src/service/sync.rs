@@ -3,11 +3,10 @@
 use std::collections::BTreeMap;
 
 use cairn_protocol::ErrorCode;
-use cairn_protocol::extension::Extended;
 use cairn_protocol::ids::{ChunkId, InodeId, SessionId};
 use cairn_protocol::messages::common::{Caller, Location};
 use cairn_protocol::messages::query::{Extents, QueryKind, QueryResult};
-use cairn_protocol::messages::session::{SyncReply, SyncRequest, SyncRequestExtension};
+use cairn_protocol::messages::session::{SyncReply, SyncRequest};
 use cairn_protocol::rpc::{Reply, Request, RpcError};
 
 use super::client::op_error;
@@ -26,15 +25,13 @@ impl NamenodeService {
         principal: &Principal,
         request: Request,
     ) -> Result<Reply, RpcError> {
-        let Extended::<SyncRequest, SyncRequestExtension> {
-            base, extension, ..
-        } = request.decode()?;
-        self.caller(principal, base.caller).await?;
+        let request: SyncRequest = request.decode()?;
+        self.caller(principal, request.caller).await?;
         self.group.require_leader()?;
         self.group.linearize().await?;
-        let (file, offset) = (InodeId(base.inode), extension.close_from.unwrap_or(0));
+        let (file, offset) = (InodeId(request.inode), request.close_from.unwrap_or(0));
         let (version, needed) = self.chunks_to_sync(file.0, offset, None)?;
-        let synced = match extension.close_from {
+        let synced = match request.close_from {
             Some(_) => {
                 self.sync_for_close(file, needed.into_iter().collect())
                     .await
@@ -48,13 +45,7 @@ impl NamenodeService {
             self.controllers.sync_tail(file, &BTreeMap::new()).await?;
         }
         if let Some(cut) = self.shortening(file)? {
-            // A released gateway does not say whether the lost appends were under its own lease.
-            let assumed = if cut.lease_holder != 0 && cut.version >= version {
-                0
-            } else {
-                version
-            };
-            tail::check_intact(&cut, extension.appended_version.unwrap_or(assumed))?;
+            tail::check_intact(&cut, request.appended_version.unwrap_or(version))?;
             if synced.is_err() && cut.version > version {
                 // This caller has lost nothing, and its retry syncs the shortened file.
                 return Err(RpcError::new(

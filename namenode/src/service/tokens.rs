@@ -1,11 +1,10 @@
 //! Tokens of users: issue, list, renew, revoke; and who a caller is.
 
 use cairn_protocol::ErrorCode;
-use cairn_protocol::extension::Extended;
 use cairn_protocol::messages::common::Caller;
 use cairn_protocol::messages::user_token::{
     ChangeTokenReply, ChangeTokenRequest, IssueTokenReply, IssueTokenRequest, ListTokensReply,
-    ListTokensRequest, TokenInfo, WhoAmIReply, WhoAmIReplyExtension, WhoAmIRequest,
+    ListTokensRequest, TokenInfo, WhoAmIReply, WhoAmIRequest,
 };
 use cairn_protocol::rpc::{Reply, Request, RpcError};
 use cairn_protocol::s3_key::is_gateway_token;
@@ -241,12 +240,12 @@ impl NamenodeService {
     ) -> Result<Reply, RpcError> {
         let request: WhoAmIRequest = request.decode()?;
         let (caller, token) = self.identify(principal, request.caller).await?;
-        let mut extension = WhoAmIReplyExtension::default();
-        if let Some(login) = token.as_ref().and_then(|it| it.1.login.clone()) {
-            (extension.source, extension.dropped_groups) = (login.source, login.dropped_groups);
-            extension.subject = login.subject.unwrap_or_default();
-        }
+        let login = token.as_ref().and_then(|it| it.1.login.clone());
+        let login = login.unwrap_or_default();
         let reply = WhoAmIReply {
+            source: login.source,
+            subject: login.subject.unwrap_or_default(),
+            dropped_groups: login.dropped_groups,
             real_user: token
                 .as_ref()
                 .map(|it| it.1.real_user.clone())
@@ -257,7 +256,7 @@ impl NamenodeService {
             },
             token: token.map(|(id, record)| info(id, record)),
         };
-        Ok(Reply::new(&Extended::new(reply, extension)))
+        Ok(Reply::new(&reply))
     }
 }
 

@@ -62,7 +62,7 @@ impl NamesInodes for QueryKind {
             Self::ListTree(it) => it.bucket.add_inodes(inodes),
             Self::ListSnapshots(it) => it.location.add_inodes(inodes),
             Self::ListChangedDirectories(it) => it.location.add_inodes(inodes),
-            Self::GetDirectorySettings(it) => it.location.add_inodes(inodes),
+            Self::GetProperties(it) => it.location.add_inodes(inodes),
             Self::ListSnapshottable(_) => {}
             Self::GetUsage(it) => it.location.add_inodes(inodes),
             Self::Statfs(_) | Self::ListQuotas(_) => {}
@@ -106,6 +106,7 @@ impl NamesInodes for OperationKind {
             Self::Commit(it) => it.location.add_inodes(inodes),
             Self::RestoreTrash(it) => it.location.add_inodes(inodes),
             Self::SetTrashExempt(it) => it.location.add_inodes(inodes),
+            Self::SetProperties(it) => it.location.add_inodes(inodes),
             Self::SetQuota(it) => it.location.add_inodes(inodes),
             Self::Link(it) => add_all([&it.source, &it.location], inodes),
             Self::Rename(it) => add_all([&it.source, &it.target], inodes),
@@ -192,7 +193,7 @@ impl TellsInodes for QueryResult {
             }
             Self::Value(_)
             | Self::Names(_)
-            | Self::DirectorySettings(_)
+            | Self::Properties(_)
             | Self::Usage(_)
             | Self::QuotaListing(_)
             | Self::Space(_)

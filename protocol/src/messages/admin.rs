@@ -89,6 +89,9 @@ pub struct SetDatanodeStateRequest {
     /// Forget a dead or decommissioned datanode altogether.
     #[prost(bool, tag = "4")]
     pub forget: bool,
+    /// Makes the change even if data becomes unreadable or writes fail.
+    #[prost(bool, tag = "400")]
+    pub force: bool,
 }
 
 /// Nothing to tell.
@@ -433,6 +436,15 @@ pub struct SpaceReply {
     /// Bytes that can still be written with the default replication.
     #[prost(uint64, tag = "2")]
     pub writable_bytes: u64,
+    /// The bytes of files that have no name, but that a client keeps open, before replication.
+    #[prost(uint64, tag = "470")]
+    pub open_bytes: u64,
+    /// The free space that only compaction and repair may use, on all live datanodes together.
+    #[prost(uint64, tag = "471")]
+    pub reserved_bytes: u64,
+    /// The cluster is full, but a writer would wait for space instead of failing.
+    #[prost(bool, tag = "472")]
+    pub is_reclaiming: bool,
 }
 
 /// One page of checks. The leader answers from one snapshot per page.
@@ -510,7 +522,6 @@ pub struct FsckFilesRequest {
 
 /// A problem of one file.
 #[derive(Clone, PartialEq, prost::Message)]
-#[non_exhaustive]
 pub struct FileProblem {
     /// The file.
     #[prost(uint64, tag = "1")]
@@ -564,6 +575,9 @@ pub struct GreetRequest {
     /// It is shutting down, and answers no more requests.
     #[prost(bool, tag = "370")]
     pub is_stopping: bool,
+    /// The address of a datanode that the leader cannot reach, for the other namenode to try.
+    #[prost(string, tag = "460")]
+    pub datanode: String,
 }
 
 /// Who answers.
@@ -608,6 +622,21 @@ pub struct GreetReply {
     /// `host:port` of its HDFS data port; empty if it has none.
     #[prost(string, tag = "13")]
     pub hdfs_data_address: String,
+    /// Its setting `host`.
+    #[prost(string, tag = "460")]
+    pub host: String,
+    /// Its setting `rack`.
+    #[prost(string, tag = "461")]
+    pub rack: String,
+    /// How many datanodes have called it in the last seconds.
+    #[prost(uint32, tag = "462")]
+    pub datanodes_heard: u32,
+    /// The datanode in the request has answered it.
+    #[prost(bool, tag = "463")]
+    pub reaches_datanode: bool,
+    /// Whether its directory is encrypted.
+    #[prost(message, optional, tag = "480")]
+    pub encryption: Option<super::encryption::EncryptionReport>,
 }
 
 /// openraft's own messages, encoded by the namenode's `consensus/network.rs`.

@@ -2,7 +2,6 @@
 
 /// The limits of background work. An absent field has its default, or in a change keeps its value.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
-#[non_exhaustive]
 pub struct BackgroundSettings {
     /// Bytes per second that each datanode receives, and the same again that it sends.
     #[prost(uint64, optional, tag = "1", default = "104857600")]
@@ -17,7 +16,6 @@ pub struct BackgroundSettings {
 
 /// The progress of one kind of job. Totals count from the leader's election.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-#[non_exhaustive]
 pub struct JobStatus {
     /// `repair`, `salvage`, `spread`, `compaction`, `balance` or `conversion`. Later releases may add others.
     #[prost(string, tag = "1")]
@@ -61,7 +59,6 @@ impl JobStatus {
 
 /// The leader's background work.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-#[non_exhaustive]
 pub struct BackgroundStatus {
     /// Each kind of job, in order of priority.
     #[prost(message, repeated, tag = "1")]
@@ -118,7 +115,6 @@ pub struct BackgroundStatus {
 
 /// A file whose unsynced tail a power loss has destroyed. The namenodes also store this message.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-#[non_exhaustive]
 pub struct ShortenedFile {
     /// Its path at that time; empty if none was found.
     #[prost(bytes = "vec", tag = "1")]

@@ -2,11 +2,15 @@
 //!
 //! Backups outlive clusters, so every later release must read these attributes.
 
+use prost::{DecodeError, Message};
+
 use super::common::Caller;
+use super::object_state::ObjectState;
+use super::properties::InodeProperties;
 use super::quota::Quota;
 use super::storage::StoragePolicy;
 
-/// In a backup, an inode's [`super::object_state::ObjectState`].
+/// In a backup, an inode's [`ObjectState`].
 pub const OBJECT_XATTR: &str = "trusted.cairn.object";
 /// In a backup, an inode's [`InodeSettings`].
 pub const SETTINGS_XATTR: &str = "trusted.cairn.settings";
@@ -17,9 +21,9 @@ pub const MANIFEST_NAME: &str = ".cairn-backup.json";
 /// Most inodes of one [`HiddenStateRequest`].
 pub const HIDDEN_STATES_MAX: usize = 1000;
 
-/// The settings of an inode that POSIX does not show. Defaults are left out.
+/// How a backup stores those [`InodeProperties`] that are not in its [`ObjectState`]. The cluster's
+/// defaults are left out.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
-#[non_exhaustive]
 pub struct InodeSettings {
     /// The replicas of a file, or of new files in a directory.
     #[prost(uint32, tag = "1")]
@@ -40,7 +44,6 @@ pub struct InodeSettings {
 
 /// Asks for the hidden state of inodes in a snapshot. Only the superuser may.
 #[derive(Clone, PartialEq, prost::Message)]
-#[non_exhaustive]
 pub struct HiddenStateRequest {
     /// The caller.
     #[prost(message, required, tag = "1")]
@@ -52,7 +55,6 @@ pub struct HiddenStateRequest {
 
 /// The values of an inode's two attributes. An empty one is not listed.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-#[non_exhaustive]
 pub struct HiddenState {
     /// Of [`OBJECT_XATTR`].
     #[prost(bytes = "vec", tag = "1")]
@@ -63,6 +65,23 @@ pub struct HiddenState {
 }
 
 impl HiddenState {
+    /// The properties that the two attributes describe, with 0 for the cluster's defaults.
+    pub fn properties(&self) -> Result<InodeProperties, DecodeError> {
+        let object = ObjectState::decode(&self.object[..])?;
+        let settings = InodeSettings::decode(&self.settings[..])?;
+        Ok(InodeProperties {
+            quota: settings.quota,
+            is_trash_exempt: settings.is_trash_exempt,
+            replication: settings.replication,
+            block_size: settings.block_size,
+            storage_policy: settings.storage_policy,
+            object_record: object.record,
+            is_implicit: object.is_implicit,
+            btime_ns: object.btime_ns,
+            is_complete: true,
+        })
+    }
+
     /// The names and values of the attributes that are listed.
     pub fn xattrs(&self) -> impl Iterator<Item = (&'static str, &[u8])> {
         let both = [
@@ -75,7 +94,6 @@ impl HiddenState {
 
 /// Answers [`HiddenStateRequest`].
 #[derive(Clone, PartialEq, prost::Message)]
-#[non_exhaustive]
 pub struct HiddenStateReply {
     /// For as many of the first inodes as fit into a reply, and at least for one.
     #[prost(message, repeated, tag = "1")]
@@ -84,7 +102,6 @@ pub struct HiddenStateReply {
 
 /// A directory that is backed up regularly. Times are in ms since 1970, and 0 means never.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-#[non_exhaustive]
 pub struct BackupJob {
     /// Its name.
     #[prost(string, tag = "1")]
@@ -114,7 +131,6 @@ pub struct BackupJob {
 
 /// The snapshot of one run.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-#[non_exhaustive]
 pub struct JobSnapshot {
     /// The inode of the directory that has it: the job's, or that of a mirror's target.
     #[prost(uint64, tag = "1")]
@@ -162,9 +178,7 @@ pub fn is_left_out(name: &[u8]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use prost::Message;
-
-    use super::{BackupJob, InodeSettings, JobSnapshot, Quota, StoragePolicy};
+    use super::{BackupJob, InodeSettings, JobSnapshot, Message, Quota, StoragePolicy};
 
     #[test]
     fn the_stored_bytes_are_golden() {

@@ -7,7 +7,6 @@ pub const KERBEROS: &str = "kerberos";
 
 /// One person at one identity provider. It is stored.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-#[non_exhaustive]
 pub struct BoundIdentity {
     /// The URL of the issuer, or [`KERBEROS`].
     #[prost(string, tag = "1")]
@@ -38,7 +37,6 @@ impl std::fmt::Display for BoundIdentity {
 
 /// A name with its identities. It is stored.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-#[non_exhaustive]
 pub struct Binding {
     /// The user name.
     #[prost(string, tag = "1")]
@@ -50,7 +48,6 @@ pub struct Binding {
 
 /// Lists a page of bindings, in the order of their names.
 #[derive(Clone, PartialEq, prost::Message)]
-#[non_exhaustive]
 pub struct ListBindingsRequest {
     /// The superuser.
     #[prost(message, required, tag = "1")]
@@ -62,7 +59,6 @@ pub struct ListBindingsRequest {
 
 /// A page of bindings.
 #[derive(Clone, PartialEq, prost::Message)]
-#[non_exhaustive]
 pub struct ListBindingsReply {
     /// Empty after the last page.
     #[prost(message, repeated, tag = "1")]
@@ -71,7 +67,6 @@ pub struct ListBindingsReply {
 
 /// Changes a binding.
 #[derive(Clone, PartialEq, prost::Message)]
-#[non_exhaustive]
 pub struct SetBindingRequest {
     /// The superuser.
     #[prost(message, required, tag = "1")]
@@ -89,7 +84,6 @@ pub struct SetBindingRequest {
 
 /// The result of a change.
 #[derive(Clone, PartialEq, prost::Message)]
-#[non_exhaustive]
 pub struct SetBindingReply {
     /// The number of tokens that were revoked.
     #[prost(uint64, tag = "1")]

@@ -57,6 +57,13 @@ pub struct SubscribeRequest {
     /// How long to wait for a change, at most 30,000. A later request ends the wait.
     #[prost(uint32, tag = "6")]
     pub wait_ms: u32,
+    /// Requests [`SubscribeReply::attributes`].
+    #[prost(bool, tag = "460")]
+    pub with_attributes: bool,
+    /// Directories in which the names of files outside the subscription do not end the wait. The
+    /// reply still reports them. A namenode may ignore any of these directories.
+    #[prost(uint64, repeated, tag = "461")]
+    pub batched: Vec<u64>,
 }
 
 /// The reply to [`SubscribeRequest`].
@@ -68,25 +75,6 @@ pub struct SubscribeReply {
     /// The changes. `lost` ends the subscription.
     #[prost(message, required, tag = "2")]
     pub changes: ChangesReply,
-}
-
-/// The later fields of [`SubscribeRequest`].
-#[derive(Clone, PartialEq, prost::Message)]
-#[non_exhaustive]
-pub struct SubscribeRequestExtension {
-    /// Requests [`SubscribeReplyExtension::attributes`].
-    #[prost(bool, tag = "460")]
-    pub with_attributes: bool,
-    /// Directories in which the names of files outside the subscription do not end the wait. The
-    /// reply still reports them. A namenode may ignore any of these directories.
-    #[prost(uint64, repeated, tag = "461")]
-    pub batched: Vec<u64>,
-}
-
-/// The later fields of [`SubscribeReply`].
-#[derive(Clone, PartialEq, prost::Message)]
-#[non_exhaustive]
-pub struct SubscribeReplyExtension {
     /// Some of the changed inodes, as the caller's `Stat` finds them at `upto_index` or later.
     #[prost(message, repeated, tag = "460")]
     pub attributes: Vec<Attributes>,
@@ -97,7 +85,6 @@ pub struct SubscribeReplyExtension {
 
 /// Covers all changes of a file's content in one reply.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
-#[non_exhaustive]
 pub struct ChangedRange {
     /// The file.
     #[prost(uint64, tag = "1")]
@@ -171,23 +158,36 @@ pub struct RecallsReply {
 mod tests {
     use prost::Message;
 
-    use super::{Attributes, ChangedRange, SubscribeReplyExtension, SubscribeRequestExtension};
+    use super::{Attributes, ChangedRange, SubscribeReply, SubscribeRequest};
 
     #[test]
-    fn extensions_are_golden() {
-        let request = SubscribeRequestExtension {
+    fn the_options_and_the_pushed_attributes_are_golden() {
+        let request = SubscribeRequest {
             with_attributes: true,
             batched: vec![2],
+            ..SubscribeRequest::default()
         };
-        assert_eq!(request.encode_to_vec(), [0xE0, 0x1C, 1, 0xEA, 0x1C, 1, 2]);
+        assert!(
+            request
+                .encode_to_vec()
+                .ends_with(&[0xE0, 0x1C, 1, 0xEA, 0x1C, 1, 2])
+        );
         let attributes = vec![Attributes::default()];
         let ranges = vec![ChangedRange {
             inode: 1,
             from: 2,
             to: 3,
         }];
-        let reply = SubscribeReplyExtension { attributes, ranges }.encode_to_vec();
-        assert_eq!(reply[..2], [0xE2, 0x1C]);
+        let reply = SubscribeReply {
+            attributes,
+            ranges,
+            ..SubscribeReply::default()
+        }
+        .encode_to_vec();
+        assert_eq!(
+            reply[SubscribeReply::default().encoded_len()..][..2],
+            [0xE2, 0x1C]
+        );
         assert!(reply.ends_with(&[0xEA, 0x1C, 6, 8, 1, 16, 2, 24, 3]));
     }
 }

@@ -4,7 +4,6 @@ use super::common::Caller;
 
 /// What a client says about itself. The leader keeps it in memory, and cuts long texts.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-#[non_exhaustive]
 pub struct ClientDescription {
     /// The name of its machine.
     #[prost(string, tag = "1")]
@@ -32,18 +31,8 @@ pub struct ClientDescription {
     pub declares_encryption: bool,
 }
 
-/// Extends `OpenSessionRequest`.
-#[derive(Clone, PartialEq, Eq, prost::Message)]
-#[non_exhaustive]
-pub struct OpenSessionRequestExtension {
-    /// Each keep-alive replaces it.
-    #[prost(message, optional, tag = "460")]
-    pub description: Option<ClientDescription>,
-}
-
 /// Asks the leader for one page of clients.
 #[derive(Clone, PartialEq, prost::Message)]
-#[non_exhaustive]
 pub struct ListClientsRequest {
     /// Only the superuser sees the clients of other users.
     #[prost(message, required, tag = "1")]
@@ -55,7 +44,6 @@ pub struct ListClientsRequest {
 
 /// One page of clients, by id.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-#[non_exhaustive]
 pub struct ListClientsReply {
     /// It may be empty although more follow.
     #[prost(message, repeated, tag = "1")]
@@ -67,7 +55,6 @@ pub struct ListClientsReply {
 
 /// One session.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-#[non_exhaustive]
 pub struct ClientStatus {
     /// The id of the session.
     #[prost(uint64, tag = "1")]
@@ -109,7 +96,6 @@ pub struct ClientStatus {
 
 /// A client that is in contact, but does not complete its work.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-#[non_exhaustive]
 pub struct StalledClient {
     /// The id of its session.
     #[prost(uint64, tag = "1")]
@@ -131,7 +117,6 @@ pub struct StalledClient {
 /// Ends a session as soon as its lease has expired. The reply is whether it has ended, so the
 /// caller repeats the request.
 #[derive(Clone, PartialEq, prost::Message)]
-#[non_exhaustive]
 pub struct EvictClientRequest {
     /// The superuser.
     #[prost(message, required, tag = "1")]

@@ -148,6 +148,9 @@ pub struct RegisterDatanodeRequest {
     /// The last mark that a leader gave it.
     #[prost(message, optional, tag = "370")]
     pub mark: Option<LogMark>,
+    /// The datanode's volumes.
+    #[prost(message, optional, tag = "480")]
+    pub encryption: Option<super::encryption::EncryptionReport>,
 }
 
 /// Identifies a committed entry of the namenodes' log. Datanodes remember the latest one, and so
@@ -235,6 +238,12 @@ pub struct RegisterDatanodeReply {
     /// The cluster succeeds all `former_clusters`, and the volumes must take its id.
     #[prost(bool, tag = "4")]
     pub adopted: bool,
+    /// The cluster requires encryption at rest.
+    #[prost(bool, tag = "480")]
+    pub requires_encryption: bool,
+    /// Always true. Otherwise a datanode of 0.5.0 would repeat its report.
+    #[prost(bool, tag = "481")]
+    pub is_encryption_recorded: bool,
 }
 
 /// What a datanode says of one replica.
@@ -322,6 +331,12 @@ pub struct HeartbeatRequest {
     /// The last mark that a leader gave it.
     #[prost(message, optional, tag = "371")]
     pub mark: Option<LogMark>,
+    /// The last reply had a reason to be unready, which a new leader may not be able to see.
+    #[prost(bool, tag = "400")]
+    pub is_refilling: bool,
+    /// A datanode of 0.5.0 sends this once if it has registered below feature level 16.
+    #[prost(message, optional, tag = "480")]
+    pub encryption: Option<super::encryption::EncryptionReport>,
 }
 
 /// Heard.
@@ -333,6 +348,15 @@ pub struct HeartbeatReply {
     /// Replaces the datanode's mark. It is absent while the leader's metadata may be out of date.
     #[prost(message, optional, tag = "370")]
     pub mark: Option<LogMark>,
+    /// Why a rolling restart must not go on to the next datanode yet.
+    #[prost(string, optional, tag = "400")]
+    pub unready: Option<String>,
+    /// The cluster's feature level, which datanodes of 0.5.0 read.
+    #[prost(uint32, tag = "450")]
+    pub level: u32,
+    /// The cluster requires encryption at rest.
+    #[prost(bool, tag = "480")]
+    pub requires_encryption: bool,
 }
 
 /// One page of all replicas, in order of chunk ids.
@@ -378,6 +402,12 @@ pub struct InstructRequest {
     /// At most 256.
     #[prost(message, repeated, tag = "4")]
     pub instructions: Vec<Instruction>,
+    /// The datanodes to probe, each on a new connection. At most 8.
+    #[prost(string, repeated, tag = "460")]
+    pub probes: Vec<String>,
+    /// The limit for each probe.
+    #[prost(uint32, tag = "461")]
+    pub probe_timeout_ms: u32,
 }
 
 /// One order.
@@ -503,6 +533,9 @@ pub struct InstructReply {
     /// Identifies the responding process; empty from software of level 1.
     #[prost(bytes = "vec", tag = "2")]
     pub boot_nonce: Vec<u8>,
+    /// Whether each probe succeeded.
+    #[prost(bool, repeated, tag = "460")]
+    pub probes: Vec<bool>,
 }
 
 /// What came of one order.
@@ -520,30 +553,6 @@ pub struct InstructResult {
     /// After `Encode`: the CRC32C of the trailer.
     #[prost(fixed32, optional, tag = "290")]
     pub trailer_crc: Option<u32>,
-}
-
-/// Extends [`HeartbeatRequest`].
-#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
-#[non_exhaustive]
-pub struct HeartbeatRequestExtension {
-    /// The last reply had a reason to be unready, which a new leader may not be able to see.
-    #[prost(bool, tag = "400")]
-    pub is_refilling: bool,
-}
-
-/// Extends [`HeartbeatReply`].
-#[derive(Clone, PartialEq, Eq, prost::Message)]
-#[non_exhaustive]
-pub struct HeartbeatReplyExtension {
-    /// Why a rolling restart must not go on to the next datanode yet.
-    #[prost(string, optional, tag = "400")]
-    pub unready: Option<String>,
-    /// The cluster's feature level; 0 from software below level 15.
-    #[prost(uint32, tag = "450")]
-    pub level: u32,
-    /// The cluster requires encryption at rest.
-    #[prost(bool, tag = "480")]
-    pub requires_encryption: bool,
 }
 
 #[cfg(test)]

@@ -4,7 +4,6 @@ use super::common::Caller;
 
 /// Whether a directory is encrypted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, prost::Enumeration)]
-#[non_exhaustive]
 pub enum EncryptionKind {
     /// The kernel does not show it, or the node has not reported it.
     Unknown = 0,
@@ -38,7 +37,6 @@ impl EncryptionKind {
 
 /// A namenode's directory or a datanode's volume.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-#[non_exhaustive]
 pub struct DirectoryEncryption {
     /// Its path on the node.
     #[prost(string, tag = "1")]
@@ -60,7 +58,6 @@ impl DirectoryEncryption {
 
 /// All directories of one node. The namenodes store it for each datanode.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-#[non_exhaustive]
 pub struct EncryptionReport {
     /// Empty if the node has never reported.
     #[prost(message, repeated, tag = "1")]
@@ -82,34 +79,8 @@ impl EncryptionReport {
     }
 }
 
-/// Extends `RegisterDatanodeRequest`. If the feature level was too low to store the report then, it
-/// also follows one heartbeat and its extension.
-#[derive(Clone, PartialEq, Eq, prost::Message)]
-#[non_exhaustive]
-pub struct EncryptionReportExtension {
-    /// The datanode's volumes.
-    #[prost(message, optional, tag = "480")]
-    pub encryption: Option<EncryptionReport>,
-}
-
-/// Extends `RegisterDatanodeReply` and `ClusterInfo`.
-#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
-#[non_exhaustive]
-pub struct EncryptionExtension {
-    /// The cluster requires encryption at rest.
-    #[prost(bool, tag = "480")]
-    pub is_required: bool,
-    /// The cluster has stored the datanode's report, which needs feature level 16.
-    #[prost(bool, tag = "481")]
-    pub is_recorded: bool,
-    /// The log index at which the answer held, so that a client can ignore a lagging follower.
-    #[prost(uint64, tag = "482")]
-    pub applied_index: u64,
-}
-
 /// Asks the leader for one page of nodes.
 #[derive(Clone, PartialEq, prost::Message)]
-#[non_exhaustive]
 pub struct EncryptionStatusRequest {
     /// The superuser.
     #[prost(message, required, tag = "1")]
@@ -121,7 +92,6 @@ pub struct EncryptionStatusRequest {
 
 /// One page of nodes.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-#[non_exhaustive]
 pub struct EncryptionStatusReply {
     /// The cluster requires encryption at rest.
     #[prost(bool, tag = "1")]
@@ -136,7 +106,6 @@ pub struct EncryptionStatusReply {
 
 /// One namenode or datanode.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-#[non_exhaustive]
 pub struct NodeEncryption {
     /// False for a datanode.
     #[prost(bool, tag = "1")]
@@ -164,7 +133,6 @@ impl NodeEncryption {
 
 /// Sets or lifts the requirement. The reply is empty.
 #[derive(Clone, PartialEq, prost::Message)]
-#[non_exhaustive]
 pub struct RequireEncryptionRequest {
     /// The superuser.
     #[prost(message, required, tag = "1")]

@@ -8,7 +8,6 @@ pub const DAY_MS: u64 = 86_400_000;
 
 /// What expires below a directory.
 #[derive(Clone, PartialEq, prost::Message)]
-#[non_exhaustive]
 pub struct ExpiryRule {
     /// How the paths begin, relative to the directory.
     #[prost(string, tag = "1")]
@@ -33,7 +32,6 @@ pub struct ExpiryRule {
 /// The spellings of a prefix in an S3 rule, which comes back as it was sent. Numbers are stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
 #[repr(i32)]
-#[non_exhaustive]
 pub enum PrefixForm {
     /// A `Prefix` in a `Filter`.
     InFilter = 0,
@@ -45,7 +43,6 @@ pub enum PrefixForm {
 
 /// All rules of one directory. This is also the stored record.
 #[derive(Clone, PartialEq, prost::Message)]
-#[non_exhaustive]
 pub struct ExpiryPolicy {
     /// The inode of the directory.
     #[prost(uint64, tag = "1")]
@@ -89,7 +86,6 @@ pub struct ExpiryPolicy {
 /// What an [`ExpiryChange`] does. Numbers are stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
 #[repr(i32)]
-#[non_exhaustive]
 pub enum ExpiryAction {
     /// Fails with `PreconditionFailed` unless each operation deletes a name that has expired.
     Delete = 0,
@@ -103,7 +99,6 @@ pub enum ExpiryAction {
 
 /// Accompanies a transaction, and so takes effect exactly once and atomically with it.
 #[derive(Clone, PartialEq, prost::Message)]
-#[non_exhaustive]
 pub struct ExpiryChange {
     /// What it does.
     #[prost(enumeration = "ExpiryAction", tag = "1")]
@@ -122,7 +117,6 @@ pub struct ExpiryChange {
 
 /// Asks for one page of the policies that the caller may see, in order of inodes.
 #[derive(Clone, PartialEq, prost::Message)]
-#[non_exhaustive]
 pub struct ListExpiryRequest {
     /// The caller.
     #[prost(message, required, tag = "1")]
@@ -140,7 +134,6 @@ pub struct ListExpiryRequest {
 
 /// A policy and its state.
 #[derive(Clone, PartialEq, prost::Message)]
-#[non_exhaustive]
 pub struct ExpiryStatus {
     /// The policy, without its setter's groups.
     #[prost(message, required, tag = "1")]
@@ -167,7 +160,6 @@ pub struct ExpiryStatus {
 
 /// Answers [`ListExpiryRequest`].
 #[derive(Clone, PartialEq, prost::Message)]
-#[non_exhaustive]
 pub struct ListExpiryReply {
     /// May be empty before the last page.
     #[prost(message, repeated, tag = "1")]
@@ -179,7 +171,6 @@ pub struct ListExpiryReply {
 
 /// Asks for one page of a depth-first walk below a policy's directory.
 #[derive(Clone, PartialEq, prost::Message)]
-#[non_exhaustive]
 pub struct FindExpiredRequest {
     /// The policy's setter or the superuser.
     #[prost(message, required, tag = "1")]
@@ -197,7 +188,6 @@ pub struct FindExpiredRequest {
 
 /// A name that has expired.
 #[derive(Clone, PartialEq, prost::Message)]
-#[non_exhaustive]
 pub struct ExpiredName {
     /// Its absolute path.
     #[prost(bytes = "vec", tag = "1")]
@@ -219,21 +209,8 @@ pub struct ExpiredName {
 /// Most open files that one session protects from expiry.
 pub const OPEN_FILES_MAX: usize = 16_384;
 
-/// Extends `KeepAliveRequest`, at any feature level.
-#[derive(Clone, PartialEq, prost::Message)]
-#[non_exhaustive]
-pub struct KeepAliveRequestExtension {
-    /// The inodes that the client has open. They replace those of its last keep-alive.
-    #[prost(uint64, repeated, tag = "440")]
-    pub open_files: Vec<u64>,
-    /// What the client says about itself.
-    #[prost(message, optional, tag = "460")]
-    pub description: Option<super::clients::ClientDescription>,
-}
-
 /// Answers [`FindExpiredRequest`].
 #[derive(Clone, PartialEq, prost::Message)]
-#[non_exhaustive]
 pub struct FindExpiredReply {
     /// They fit into one transaction.
     #[prost(message, repeated, tag = "1")]

@@ -1,23 +1,7 @@
 //! What a `WriteBehind` carries if its steps are in a mount's journal (ADR 41).
 
-/// The later fields of `MutateRequest`.
-#[derive(Clone, PartialEq, prost::Message)]
-#[non_exhaustive]
-pub struct MutateRequestExtension {
-    /// Only for `WriteBehind`. Needs level 15.
-    #[prost(message, optional, tag = "400")]
-    pub journal: Option<JournalBatch>,
-    /// The user to charge if the caller is the superuser, as a shared mount is.
-    #[prost(uint32, tag = "420")]
-    pub charged_uid: u32,
-    /// Only for `Transaction`. Needs level 15.
-    #[prost(message, optional, boxed, tag = "440")]
-    pub expiry: Option<Box<super::expiry::ExpiryChange>>,
-}
-
 /// Makes each step take effect once, however often and in whichever session it is sent.
 #[derive(Clone, PartialEq, prost::Message)]
-#[non_exhaustive]
 pub struct JournalBatch {
     /// The session under whose delegations the steps were acknowledged. It may have ended, and
     /// must have the same owner as the sender's.
@@ -42,7 +26,6 @@ pub struct JournalBatch {
 
 /// A step's place in the journal, and what the mount saw when it acknowledged the step.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
-#[non_exhaustive]
 pub struct JournalStep {
     /// Rises within a session. 0 for a step that is not in the journal.
     #[prost(uint64, tag = "1")]
@@ -78,7 +61,8 @@ pub struct JournalStep {
 mod tests {
     use prost::Message;
 
-    use super::{JournalBatch, JournalStep, MutateRequestExtension};
+    use super::{JournalBatch, JournalStep};
+    use crate::messages::session::MutateRequest;
 
     #[test]
     fn the_field_numbers_are_fixed() {
@@ -101,12 +85,11 @@ mod tests {
             may_be_copy: false,
         });
         assert_eq!(
-            MutateRequestExtension {
-                charged_uid: 0,
+            MutateRequest {
                 journal,
                 ..Default::default()
             }
-            .encode_to_vec(),
+            .encode_to_vec()[MutateRequest::default().encoded_len()..],
             [
                 0x82, 0x19, 26, 8, 1, 18, 18, 8, 2, 16, 3, 24, 4, 32, 1, 40, 5, 48, 6, 56, 7, 64,
                 8, 72, 9, 24, 1, 32, 1

@@ -15,7 +15,6 @@ pub struct ListLeasedFilesRequest {
 
 /// A file that has a write lease.
 #[derive(Clone, PartialEq, prost::Message)]
-#[non_exhaustive]
 pub struct LeasedFile {
     /// The file.
     #[prost(uint64, tag = "1")]
@@ -33,7 +32,6 @@ pub struct LeasedFile {
 
 /// One page, in the order of inodes. It can be empty without being the last.
 #[derive(Clone, PartialEq, prost::Message)]
-#[non_exhaustive]
 pub struct LeasedFilesPage {
     /// The files.
     #[prost(message, repeated, tag = "1")]

@@ -36,19 +36,9 @@ pub fn may_be_throttled(operation: &OperationKind) -> bool {
     }
 }
 
-/// Later fields of a query.
-#[derive(Clone, PartialEq, prost::Message)]
-#[non_exhaustive]
-pub struct QueryRequestExtension {
-    /// The user to charge if the caller is the superuser, as a shared mount is.
-    #[prost(uint32, tag = "420")]
-    pub charged_uid: u32,
-}
-
 /// How load is grouped, besides by user.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
-#[non_exhaustive]
 pub enum LoadKey {
     /// By user alone.
     User = 0,
@@ -62,7 +52,6 @@ pub enum LoadKey {
 
 /// Asks one namenode for its load in the last minute.
 #[derive(Clone, PartialEq, prost::Message)]
-#[non_exhaustive]
 pub struct TopRequest {
     /// Only the superuser sees the rows of other users.
     #[prost(message, required, tag = "1")]
@@ -74,7 +63,6 @@ pub struct TopRequest {
 
 /// The load of one user under one key.
 #[derive(Clone, PartialEq, prost::Message)]
-#[non_exhaustive]
 pub struct LoadRow {
     /// Absent in the row that sums up all that has none.
     #[prost(uint32, optional, tag = "1")]
@@ -104,7 +92,6 @@ impl LoadRow {
 
 /// Rows that add up to all load that the caller may see.
 #[derive(Clone, PartialEq, prost::Message)]
-#[non_exhaustive]
 pub struct TopReply {
     /// The namenode that counted them.
     #[prost(uint64, tag = "1")]
@@ -116,7 +103,6 @@ pub struct TopReply {
 
 /// A cap on one user's cost. It is stored.
 #[derive(Clone, PartialEq, Copy, Eq, prost::Message)]
-#[non_exhaustive]
 pub struct RateLimit {
     /// The user.
     #[prost(uint32, tag = "1")]
@@ -131,7 +117,6 @@ pub struct RateLimit {
 
 /// The limits in force, by uid. It is stored.
 #[derive(Clone, PartialEq, prost::Message)]
-#[non_exhaustive]
 pub struct RateLimits {
     /// At most 1,000.
     #[prost(message, repeated, tag = "1")]
@@ -140,7 +125,6 @@ pub struct RateLimits {
 
 /// Lists the limits, after a change if one is given. A change needs level 15.
 #[derive(Clone, PartialEq, prost::Message)]
-#[non_exhaustive]
 pub struct RateLimitsRequest {
     /// Only the superuser changes limits, or sees those of others.
     #[prost(message, required, tag = "1")]

@@ -113,6 +113,12 @@ pub struct LoginMethods {
     /// The OIDC issuers that offer the device flow.
     #[prost(message, repeated, tag = "5")]
     pub issuers: Vec<IssuerInfo>,
+    /// The issuers that demand a secret, so that a namenode must relay requests to them.
+    #[prost(string, repeated, tag = "400")]
+    pub relayed_issuers: Vec<String>,
+    /// Issuers give groups their members, so a group's name never implies a user's private group.
+    #[prost(bool, tag = "401")]
+    pub separates_groups: bool,
 }
 
 /// What a client needs to sign in at an OIDC issuer.
@@ -132,22 +138,9 @@ pub struct IssuerInfo {
     pub ca: Vec<u8>,
 }
 
-/// Later fields of [`LoginMethods`].
-#[derive(Clone, PartialEq, prost::Message)]
-#[non_exhaustive]
-pub struct LoginMethodsExtension {
-    /// The issuers that demand a secret, so that a namenode must relay requests to them.
-    #[prost(string, repeated, tag = "400")]
-    pub relayed_issuers: Vec<String>,
-    /// Issuers give groups their members, so a group's name never implies a user's private group.
-    #[prost(bool, tag = "401")]
-    pub separates_groups: bool,
-}
-
 /// Has the leader post a form to an issuer, with the client's secret.
 #[derive(Clone, PartialEq, prost::Message)]
 #[prost(skip_debug)]
-#[non_exhaustive]
 pub struct RelayRequest {
     /// The issuer.
     #[prost(string, tag = "1")]
@@ -163,7 +156,6 @@ pub struct RelayRequest {
 /// The issuer's reply.
 #[derive(Clone, PartialEq, prost::Message)]
 #[prost(skip_debug)]
-#[non_exhaustive]
 pub struct RelayReply {
     /// The HTTP status.
     #[prost(uint32, tag = "1")]
@@ -173,10 +165,12 @@ pub struct RelayReply {
     pub body: Vec<u8>,
 }
 
-/// Later fields of the reply to a logout.
+/// The reply to a logout.
 #[derive(Clone, PartialEq, prost::Message)]
-#[non_exhaustive]
-pub struct LogoutReplyExtension {
+pub struct LogoutReply {
+    /// False if the token stays valid, because many machines share it.
+    #[prost(bool, tag = "1")]
+    pub is_revoked: bool,
     /// The first 1,000 tokens that ended because a superuser's login had issued them.
     #[prost(message, repeated, tag = "400")]
     pub ended: Vec<TokenInfo>,

@@ -9,7 +9,6 @@ use crate::inode_handle::NamesInodes;
 
 /// Any user may ask about the files that they can reach.
 #[derive(Clone, PartialEq, prost::Message)]
-#[non_exhaustive]
 pub struct FindLostFilesRequest {
     /// The caller.
     #[prost(message, required, tag = "1")]
@@ -33,7 +32,6 @@ impl NamesInodes for FindLostFilesRequest {
 
 /// One page.
 #[derive(Clone, PartialEq, prost::Message)]
-#[non_exhaustive]
 pub struct FindLostFilesReply {
     /// No file of the cluster is lost. The other fields are then empty.
     #[prost(bool, tag = "1")]

@@ -7,7 +7,6 @@ use super::storage::FaultTolerance;
 
 /// The further losses that the data of all files survives.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-#[non_exhaustive]
 pub struct MarginStatus {
     /// The least margin of any chunk, without the datanodes that are silent or have not reported.
     /// Its hosts and racks also leave a majority of the namenodes.
@@ -24,7 +23,6 @@ pub struct MarginStatus {
 
 /// The chunks that have one margin.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
-#[non_exhaustive]
 pub struct MarginCount {
     /// The margin.
     #[prost(message, required, tag = "1")]
@@ -36,7 +34,6 @@ pub struct MarginCount {
 
 /// Asks for a [`StopAssessment`]. It changes nothing.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-#[non_exhaustive]
 pub struct OkToStopRequest {
     /// The superuser.
     #[prost(message, required, tag = "1")]
@@ -54,7 +51,6 @@ pub struct OkToStopRequest {
 
 /// Whether data stays readable and writable without some datanodes and those in maintenance.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-#[non_exhaustive]
 pub struct StopAssessment {
     /// What would fail, for people. Empty if the datanodes may stop.
     #[prost(string, repeated, tag = "1")]
@@ -73,19 +69,9 @@ pub struct StopAssessment {
     pub with_namenodes: Vec<String>,
 }
 
-/// Extends `SetDatanodeStateRequest`.
-#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
-#[non_exhaustive]
-pub struct SetDatanodeStateRequestExtension {
-    /// Makes the change even if data becomes unreadable or writes fail.
-    #[prost(bool, tag = "400")]
-    pub force: bool,
-}
-
-/// Extends `AdminReply`.
+/// The reply to `SetDatanodeStateRequest`.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-#[non_exhaustive]
-pub struct AdminReplyExtension {
+pub struct SetDatanodeStateReply {
     /// Why a forced change would have been refused, for people.
     #[prost(string, repeated, tag = "400")]
     pub risks: Vec<String>,
@@ -115,8 +101,6 @@ mod tests {
     use prost::Message;
 
     use super::*;
-    use crate::messages::datanode::{HeartbeatReplyExtension, HeartbeatRequestExtension};
-    use crate::messages::transfer::OpenWriteExtension;
 
     #[test]
     fn field_numbers_are_golden() {
@@ -153,27 +137,9 @@ mod tests {
             reply.encode_to_vec(),
             [10, 1, b'a', 16, 5, 24, 1, 34, 0, 42, 0]
         );
-        let (flag, text) = ([0x80, 0x19, 1], [0x82, 0x19, 1, b'a']);
         assert_eq!(
-            SetDatanodeStateRequestExtension { force: true }.encode_to_vec(),
-            flag
+            SetDatanodeStateReply { risks }.encode_to_vec(),
+            [0x82, 0x19, 1, b'a']
         );
-        assert_eq!(
-            OpenWriteExtension { is_fragment: true }.encode_to_vec(),
-            flag
-        );
-        assert_eq!(AdminReplyExtension { risks }.encode_to_vec(), text);
-        assert_eq!(
-            HeartbeatRequestExtension { is_refilling: true }.encode_to_vec(),
-            flag
-        );
-        let unready = Some("a".to_owned());
-        let mut reply = HeartbeatReplyExtension {
-            unready,
-            ..Default::default()
-        };
-        assert_eq!(reply.encode_to_vec(), text);
-        (reply.unready, reply.level) = (None, 15);
-        assert_eq!(reply.encode_to_vec(), [0x90, 0x1c, 15]);
     }
 }

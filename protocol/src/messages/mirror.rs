@@ -12,7 +12,6 @@ pub const MIRROR_TEXT_BYTES_MAX: usize = 1024;
 /// The part that a directory plays in its pair. Numbers are stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
 #[repr(i32)]
-#[non_exhaustive]
 pub enum MirrorState {
     /// The writable side.
     Source = 0,
@@ -51,7 +50,6 @@ impl MirrorState {
 
 /// One side of a pair. This is also the stored record.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-#[non_exhaustive]
 pub struct Mirror {
     /// The inode of the directory.
     #[prost(uint64, tag = "1")]

@@ -29,6 +29,7 @@ pub mod names;
 pub mod object;
 pub mod object_state;
 pub mod operation;
+pub mod properties;
 pub mod query;
 pub mod quota;
 pub mod reachability;
@@ -42,3 +43,6 @@ pub mod timeline;
 pub mod transfer;
 pub mod trash;
 pub mod user_token;
+
+#[cfg(test)]
+mod tests;

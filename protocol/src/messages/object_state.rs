@@ -1,5 +1,5 @@
-//! What S3 shows of an inode beyond its attributes and listed extended attributes. A mirror
-//! carries it (ADR 38). Feature level 15.
+//! What S3 shows of an inode beyond its attributes and listed extended attributes. Backups
+//! store it, and mirrors read the settings of buckets from it (ADR 38).
 
 use super::bucket::BucketSetting;
 
@@ -8,7 +8,6 @@ pub const OBJECT_STATE_XATTR: &str = "system.cairn.object";
 
 /// A file has only `record`.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-#[non_exhaustive]
 pub struct ObjectState {
     /// The object record, with the ETag and the checksum. User metadata applies only with it.
     #[prost(bytes = "vec", tag = "1")]

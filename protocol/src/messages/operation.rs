@@ -622,7 +622,7 @@ pub struct Operation {
     /// Which.
     #[prost(
         oneof = "OperationKind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 40, 41, 42, 43, 55, 70, 71, 72"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 40, 41, 42, 43, 55, 70, 71, 72, 73"
     )]
     pub kind: Option<OperationKind>,
 }
@@ -711,6 +711,8 @@ pub enum OperationKind {
     PutObject(Box<PutObject>),
     #[prost(message, tag = "72")]
     DeleteObject(DeleteObject),
+    #[prost(message, tag = "73")]
+    SetProperties(super::properties::SetProperties),
 }
 
 impl From<OperationKind> for Operation {

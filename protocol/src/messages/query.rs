@@ -37,6 +37,9 @@ pub struct QueryRequest {
     /// Handles of the inodes that it names by number, as far as the client has any: see [`crate::inode_handle`].
     #[prost(bytes = "bytes", repeated, tag = "4")]
     pub handles: Vec<bytes::Bytes>,
+    /// The user to charge if the caller is the superuser, as a shared mount is.
+    #[prost(uint32, tag = "420")]
+    pub charged_uid: u32,
 }
 
 /// The reads.
@@ -78,7 +81,7 @@ pub enum QueryKind {
     #[prost(message, tag = "71")]
     ListTree(ListTree),
     #[prost(message, tag = "160")]
-    GetDirectorySettings(snapshot::GetDirectorySettings),
+    GetProperties(super::properties::GetProperties),
     #[prost(message, tag = "340")]
     ListMarked(List),
 }
@@ -141,7 +144,7 @@ pub enum QueryResult {
     #[prost(message, tag = "71")]
     TreeListing(TreeListing),
     #[prost(message, tag = "160")]
-    DirectorySettings(snapshot::DirectorySettings),
+    Properties(super::properties::InodeProperties),
     #[prost(message, tag = "340")]
     MarkedListing(MarkedListing),
 }

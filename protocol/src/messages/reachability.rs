@@ -20,69 +20,8 @@ pub fn is_unreachable(datanode: &DatanodeStatus) -> bool {
     datanode.late && !datanode.alive
 }
 
-/// Extends `InstructRequest`.
-#[derive(Clone, PartialEq, Eq, prost::Message)]
-#[non_exhaustive]
-pub struct InstructRequestExtension {
-    /// The datanodes to probe, each on a new connection. At most 8.
-    #[prost(string, repeated, tag = "460")]
-    pub probes: Vec<String>,
-    /// The limit for each probe.
-    #[prost(uint32, tag = "461")]
-    pub probe_timeout_ms: u32,
-}
-
-/// Extends `InstructReply`.
-#[derive(Clone, PartialEq, Eq, prost::Message)]
-#[non_exhaustive]
-pub struct InstructReplyExtension {
-    /// Whether each probe succeeded. Older software reports none.
-    #[prost(bool, repeated, tag = "460")]
-    pub probes: Vec<bool>,
-}
-
-/// Extends `ReportReplicasReply`.
-#[derive(Clone, PartialEq, Eq, prost::Message)]
-#[non_exhaustive]
-pub struct ReportReplicasReplyExtension {
-    /// The reported datanodes that are dead or unreachable.
-    #[prost(uint64, repeated, tag = "460")]
-    pub absent: Vec<u64>,
-}
-
-/// Extends `GreetRequest`.
-#[derive(Clone, PartialEq, Eq, prost::Message)]
-#[non_exhaustive]
-pub struct GreetRequestExtension {
-    /// The address of a datanode that the leader cannot reach, for the other namenode to try.
-    #[prost(string, tag = "460")]
-    pub datanode: String,
-}
-
-/// Extends `GreetReply`.
-#[derive(Clone, PartialEq, Eq, prost::Message)]
-#[non_exhaustive]
-pub struct GreetReplyExtension {
-    /// Its setting `host`.
-    #[prost(string, tag = "460")]
-    pub host: String,
-    /// Its setting `rack`.
-    #[prost(string, tag = "461")]
-    pub rack: String,
-    /// How many datanodes have called it in the last seconds.
-    #[prost(uint32, tag = "462")]
-    pub datanodes_heard: u32,
-    /// The datanode in the request has answered it.
-    #[prost(bool, tag = "463")]
-    pub reaches_datanode: bool,
-    /// Whether its directory is encrypted.
-    #[prost(message, optional, tag = "480")]
-    pub encryption: Option<super::encryption::EncryptionReport>,
-}
-
 /// A datanode that sends heartbeats, but fails probes.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-#[non_exhaustive]
 pub struct UnreachableDatanode {
     /// Its id.
     #[prost(uint64, tag = "1")]
@@ -103,24 +42,20 @@ mod tests {
     use prost::Message;
 
     use super::*;
+    use crate::messages::admin::{GreetReply, GreetRequest};
+    use crate::messages::datanode::{InstructReply, InstructRequest};
+    use crate::messages::session::ReportReplicasReply;
 
     #[test]
     fn field_numbers_are_locked() {
-        let it = InstructRequestExtension::decode(&b"\xe2\x1c\x01a\xe8\x1c\x02"[..]).unwrap();
+        let it = InstructRequest::decode(&b"\xe2\x1c\x01a\xe8\x1c\x02"[..]).unwrap();
         assert_eq!((it.probes.concat().as_str(), it.probe_timeout_ms), ("a", 2));
         let list = &b"\xe2\x1c\x01\x01"[..];
-        assert_eq!(InstructReplyExtension::decode(list).unwrap().probes, [true]);
-        assert_eq!(
-            ReportReplicasReplyExtension::decode(list).unwrap().absent,
-            [1]
-        );
-        assert_eq!(
-            GreetRequestExtension::decode(list).unwrap().datanode,
-            "\x01"
-        );
+        assert_eq!(InstructReply::decode(list).unwrap().probes, [true]);
+        assert_eq!(ReportReplicasReply::decode(list).unwrap().absent, [1]);
+        assert_eq!(GreetRequest::decode(list).unwrap().datanode, "\x01");
         let it =
-            GreetReplyExtension::decode(&b"\xe2\x1c\x01h\xea\x1c\x01r\xf0\x1c\x03\xf8\x1c\x01"[..])
-                .unwrap();
+            GreetReply::decode(&b"\xe2\x1c\x01h\xea\x1c\x01r\xf0\x1c\x03\xf8\x1c\x01"[..]).unwrap();
         assert_eq!((it.datanodes_heard, it.reaches_datanode), (3, true));
         assert_eq!(it.host + &it.rack, "hr");
         let it = UnreachableDatanode::decode(&b"\x08\x01\x12\x01a\x1a\x01r\x20\x01"[..]).unwrap();

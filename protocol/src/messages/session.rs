@@ -48,6 +48,12 @@ pub struct ClusterInfo {
     /// The Hadoop RPC and HTTP ports of the namenode that replies; empty from older software.
     #[prost(uint32, repeated, tag = "170")]
     pub gateway_ports: Vec<u32>,
+    /// The cluster requires encryption at rest.
+    #[prost(bool, tag = "480")]
+    pub requires_encryption: bool,
+    /// The log index at which that held, so that a client can ignore a lagging follower.
+    #[prost(uint64, tag = "482")]
+    pub applied_index: u64,
 }
 
 /// Registers a session.
@@ -62,6 +68,9 @@ pub struct OpenSessionRequest {
     /// The client had one before, which has ended.
     #[prost(bool, tag = "3")]
     pub resumes: bool,
+    /// Each keep-alive replaces it.
+    #[prost(message, optional, tag = "460")]
+    pub description: Option<super::clients::ClientDescription>,
 }
 
 /// A registered session.
@@ -81,6 +90,12 @@ pub struct KeepAliveRequest {
     /// Session id.
     #[prost(uint64, tag = "1")]
     pub session: u64,
+    /// The inodes that the client has open. They replace those of its last keep-alive.
+    #[prost(uint64, repeated, tag = "440")]
+    pub open_files: Vec<u64>,
+    /// What the client says about itself.
+    #[prost(message, optional, tag = "460")]
+    pub description: Option<super::clients::ClientDescription>,
 }
 
 /// The session lives on.
@@ -137,6 +152,15 @@ pub struct MutateRequest {
     /// feature level 9.
     #[prost(message, repeated, tag = "140")]
     pub origins: Vec<super::trash::DeletionOrigin>,
+    /// Only for `WriteBehind`.
+    #[prost(message, optional, tag = "400")]
+    pub journal: Option<super::journal::JournalBatch>,
+    /// The user to charge if the caller is the superuser, as a shared mount is.
+    #[prost(uint32, tag = "420")]
+    pub charged_uid: u32,
+    /// Only for `Transaction`.
+    #[prost(message, optional, boxed, tag = "440")]
+    pub expiry: Option<Box<super::expiry::ExpiryChange>>,
 }
 
 /// The outcome of a mutation that succeeded (failures travel as error replies).
@@ -162,12 +186,6 @@ pub struct SyncRequest {
     /// Who asks.
     #[prost(message, required, tag = "2")]
     pub caller: Caller,
-}
-
-/// What a writer with unsynced appends adds to a [`SyncRequest`].
-#[derive(Clone, Copy, PartialEq, prost::Message)]
-#[non_exhaustive]
-pub struct SyncRequestExtension {
     /// The request fails with `DataLost` if a power loss has shortened the file after this version.
     /// A caller without unsynced appends sends `u64::MAX`.
     #[prost(uint64, optional, tag = "400")]
@@ -210,4 +228,8 @@ pub struct FailedReplica {
 
 /// Heard.
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct ReportReplicasReply {}
+pub struct ReportReplicasReply {
+    /// The reported datanodes that are dead or unreachable.
+    #[prost(uint64, repeated, tag = "460")]
+    pub absent: Vec<u64>,
+}

@@ -162,26 +162,6 @@ pub struct ListChangedDirectories {
     pub cursor: u64,
 }
 
-/// Asks for the settings of a live directory or of one in a snapshot, which the caller must be
-/// allowed to read and search.
-#[derive(Clone, PartialEq, Eq, prost::Message)]
-pub struct GetDirectorySettings {
-    /// The directory.
-    #[prost(message, required, tag = "1")]
-    pub location: Location,
-}
-
-/// The settings of a directory that are not among its attributes.
-#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
-pub struct DirectorySettings {
-    /// Absent if it has no quota. Without limits if a snapshot did not record them.
-    #[prost(message, optional, tag = "1")]
-    pub quota: Option<super::quota::Quota>,
-    /// The trash was turned off for this directory itself.
-    #[prost(bool, tag = "2")]
-    pub is_trash_exempt: bool,
-}
-
 /// Answers [`ListChangedDirectories`]. Pages may repeat a directory.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct ChangedDirectories {

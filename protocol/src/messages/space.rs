@@ -5,24 +5,8 @@ use super::common::Caller;
 /// No chunk is compacted for a smaller unused share than this.
 pub const UNUSED_PERCENT_MIN: u8 = 3;
 
-/// Extends `SpaceReply`.
-#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
-#[non_exhaustive]
-pub struct SpaceReplyExtension {
-    /// The bytes of files that have no name, but that a client keeps open, before replication.
-    #[prost(uint64, tag = "470")]
-    pub open_bytes: u64,
-    /// The free space that only compaction and repair may use, on all live datanodes together.
-    #[prost(uint64, tag = "471")]
-    pub reserved_bytes: u64,
-    /// The cluster is full, but a writer would wait for space instead of failing.
-    #[prost(bool, tag = "472")]
-    pub is_reclaiming: bool,
-}
-
 /// Has chunks compacted for as long as the request is repeated.
 #[derive(Clone, PartialEq, prost::Message)]
-#[non_exhaustive]
 pub struct CompactRequest {
     /// The superuser.
     #[prost(message, required, tag = "1")]
@@ -40,7 +24,6 @@ pub struct CompactRequest {
 
 /// What is left to do. Bytes include replicas and parity.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-#[non_exhaustive]
 pub struct CompactReply {
     /// The chunks to compact. Their bytes are estimated from a sample if they are many.
     #[prost(uint64, tag = "1")]
@@ -70,10 +53,11 @@ mod tests {
     use prost::Message;
 
     use super::*;
+    use crate::messages::admin::SpaceReply;
 
     #[test]
     fn field_numbers_are_locked() {
-        let it = SpaceReplyExtension::decode(&b"\xb0\x1d\x01\xb8\x1d\x02\xc0\x1d\x01"[..]).unwrap();
+        let it = SpaceReply::decode(&b"\xb0\x1d\x01\xb8\x1d\x02\xc0\x1d\x01"[..]).unwrap();
         assert_eq!(
             (it.open_bytes, it.reserved_bytes, it.is_reclaiming),
             (1, 2, true)

@@ -6,7 +6,6 @@ use super::common::Caller;
 /// A kind of datanode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
-#[non_exhaustive]
 pub enum StorageClass {
     /// No class is required.
     Any = 0,
@@ -29,7 +28,6 @@ pub struct Code {
 
 /// How bytes are stored.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, prost::Message)]
-#[non_exhaustive]
 pub struct Layout {
     /// Absent for replicas.
     #[prost(message, optional, tag = "1")]
@@ -41,7 +39,6 @@ pub struct Layout {
 
 /// The policy of a directory, which applies below it up to the next policy.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
-#[non_exhaustive]
 pub struct StoragePolicy {
     /// The layout that the data is converted to.
     #[prost(message, required, tag = "1")]
@@ -78,7 +75,6 @@ pub struct GetStoragePolicyRequest {
 
 /// How many simultaneous losses of each kind data survives, at least.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
-#[non_exhaustive]
 pub struct FaultTolerance {
     /// Lost datanodes.
     #[prost(uint32, tag = "1")]
@@ -93,7 +89,6 @@ pub struct FaultTolerance {
 
 /// The policy that applies to a path.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-#[non_exhaustive]
 pub struct EffectivePolicy {
     /// Absent if no directory at or above the path has one.
     #[prost(message, optional, tag = "1")]
@@ -105,7 +100,6 @@ pub struct EffectivePolicy {
 
 /// What a layout means on this cluster.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-#[non_exhaustive]
 pub struct LayoutAssessment {
     /// The losses that converted data survives.
     #[prost(message, required, tag = "1")]
@@ -143,7 +137,6 @@ pub struct UsageCursor {
 /// Whether bytes have the layout that their policy asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
-#[non_exhaustive]
 pub enum ConversionState {
     /// They will be converted.
     Pending = 0,
@@ -157,7 +150,6 @@ pub enum ConversionState {
 
 /// Bytes of files that are in the same situation.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-#[non_exhaustive]
 pub struct StorageUsage {
     /// How they are stored.
     #[prost(message, required, tag = "1")]
@@ -198,7 +190,6 @@ pub struct StorageUsagePage {
 
 /// The cluster's coded data.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
-#[non_exhaustive]
 pub struct StorageStatus {
     /// Coded chunks.
     #[prost(uint64, tag = "1")]

@@ -29,6 +29,9 @@ pub struct OpenWrite {
     /// Cluster id, 16 bytes.
     #[prost(bytes = "vec", tag = "8")]
     pub cluster_id: Vec<u8>,
+    /// An encoder writes a fragment, which may use as much of a volume's reserve as a copy.
+    #[prost(bool, tag = "400")]
+    pub is_fragment: bool,
 }
 
 /// The pipeline stands, or says which datanode refused and why.
@@ -212,15 +215,6 @@ pub struct LocateReply {
     /// CRC32C of each.
     #[prost(fixed32, repeated, tag = "4")]
     pub block_crcs: Vec<u32>,
-}
-
-/// Extends [`OpenWrite`].
-#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
-#[non_exhaustive]
-pub struct OpenWriteExtension {
-    /// An encoder writes a fragment, which may use as much of a volume's reserve as a copy.
-    #[prost(bool, tag = "400")]
-    pub is_fragment: bool,
 }
 
 #[cfg(test)]

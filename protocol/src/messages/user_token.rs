@@ -154,12 +154,6 @@ pub struct WhoAmIReply {
     /// The proxy user that obtained that token, if any.
     #[prost(string, tag = "300")]
     pub real_user: String,
-}
-
-/// Later fields of [`WhoAmIReply`], for the token of a login.
-#[derive(Clone, PartialEq, prost::Message)]
-#[non_exhaustive]
-pub struct WhoAmIReplyExtension {
     /// The Kerberos realm, or the URL of the issuer.
     #[prost(string, tag = "400")]
     pub source: String,

@@ -126,7 +126,7 @@ pub(crate) struct Models {
     pub(crate) power_losses: Rc<RefCell<Vec<usize>>>,
     pub(crate) history: History,
     pub(crate) expectations: Expectations,
-    /// A power loss may leave unreadable ranges, as it does below feature level 16.
+    /// The scenario makes a power loss leave unreadable ranges.
     pub(crate) allows_gaps: bool,
 }
 

@@ -138,7 +138,6 @@ fn run(
     cluster.trace.event("founded");
     let models = Models {
         power_losses: cluster.power_losses.clone(),
-        allows_gaps: cluster.options.founding_level < cairn_protocol::level::V0_5,
         ..Models::default()
     };
     let clients = rng.random_range(2..=3);
@@ -169,14 +168,12 @@ fn run(
         };
         cluster.client(&name, worker.run());
     }
-    if !models.allows_gaps {
-        let config = cluster.client_config(power::CLIENT);
-        let rng = StdRng::seed_from_u64(rng.clone().next_u64());
-        cluster.client(
-            power::CLIENT,
-            power::write(config, models.clone(), rng, stop.clone()),
-        );
-    }
+    let config = cluster.client_config(power::CLIENT);
+    let rng = StdRng::seed_from_u64(rng.clone().next_u64());
+    cluster.client(
+        power::CLIENT,
+        power::write(config, models.clone(), rng, stop.clone()),
+    );
     if cluster.options.liar {
         let config = cluster.client_config("liar");
         cluster.client(

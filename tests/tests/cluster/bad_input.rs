@@ -343,6 +343,7 @@ async fn a_mutation_that_is_sent_again_happens_once() {
         client_name: "replay".to_owned(),
         nonce: vec![7; 16],
         resumes: false,
+        ..OpenSessionRequest::default()
     };
     let open = async || {
         let reply: (OpenSessionReply, Bytes) = peers

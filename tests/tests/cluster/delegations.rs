@@ -47,6 +47,7 @@ impl Holder {
             client_name: "holder".into(),
             nonce: vec![7; 16],
             resumes: false,
+            ..OpenSessionRequest::default()
         };
         let opened: OpenSessionReply = holder.call(Method::OpenSession, &open).await;
         holder.session = opened.session;

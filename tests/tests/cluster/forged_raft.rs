@@ -7,7 +7,7 @@ use bytes::Bytes;
 use cairn_client::WriteOptions;
 use cairn_protocol::messages::admin::RaftEnvelope;
 use cairn_protocol::rpc::{ConnectionOptions, Hello, Peers};
-use cairn_protocol::{ErrorCode, Method, checksum};
+use cairn_protocol::{ErrorCode, Method};
 use cairn_tests::harness::{ClusterOptions, MiniCluster, content};
 
 /// A namenode that nobody knows.
@@ -79,15 +79,14 @@ pub(super) fn messages(term: u64, owner: u64) -> Vec<Raft> {
     let piece = piece.number(owner).text(b"127.0.0.1:1").text(&[0; 16]);
     // A name that snapshots had once.
     let piece = piece.text(b"");
-    let piece = piece.number(0).text(b"000001.sst").number(0);
-    let piece = piece.number(checksum::crc32c(&data).into()).number(0);
+    let piece = piece.number(1).text(b"000001.sst").number(0);
     vec![
         in_payload(Method::RaftAppend, entries),
         in_payload(Method::RaftVote, ballot(false)),
         in_payload(Method::RaftVote, ballot(true)),
         in_payload(Method::RaftTransfer, vote(true).number(owner).number(0)),
         Raft {
-            method: Method::RaftSnapshot,
+            method: Method::RaftSnapshotStep,
             body: piece.0,
             payload: data,
         },
@@ -159,7 +158,7 @@ async fn a_forged_raft_message_changes_nothing() {
     for raft in messages(0, STRANGER).iter().cycle().take(15) {
         let answered = stranger.say(raft, STRANGER, own).await;
         match raft.method {
-            Method::RaftSnapshot => assert_eq!(answered, Err(ErrorCode::StaleTerm)),
+            Method::RaftSnapshotStep => assert_eq!(answered, Err(ErrorCode::StaleTerm)),
             // Whatever it is told.
             Method::RaftTransfer => {}
             // A namenode that a datanode has called knows that the candidate lacks entries.
@@ -184,7 +183,7 @@ async fn a_raft_message_that_was_cut_anywhere_is_refused() {
     let fs = cluster.client().await.unwrap();
     let stranger = Forger::new(&cluster, "namenode", STRANGER);
     for whole in messages(0, STRANGER) {
-        let is_piece = whole.method == Method::RaftSnapshot;
+        let is_piece = whole.method == Method::RaftSnapshotStep;
         let len = if is_piece {
             whole.body.len()
         } else {

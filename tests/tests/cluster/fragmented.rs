@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use anyhow::ensure;
-use bytes::Bytes;
 use cairn_client::{FileSystem, SMALL_FILE_BYTES_MAX, WriteOptions};
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::Caller;
@@ -39,12 +38,6 @@ async fn fragmented(fs: &FileSystem, path: &str) -> (InodeId, Vec<u8>) {
     }
     file.flush().await.unwrap();
     (inode, model)
-}
-
-async fn is_fragmented(fs: &FileSystem, inode: InodeId) -> bool {
-    let file = fs.open_file(inode).await.unwrap();
-    file.read(0, PAGES * PAGE).await.unwrap();
-    file.is_fragmented()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -95,50 +88,6 @@ async fn small_files_arrive_whole_and_only_if_they_are_readable() {
     assert!(user.read_small_files(&inodes).await.unwrap() == expected);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn defragmenting_changes_only_the_extents() {
-    let (cluster, fs) = started().await;
-    let (inode, mut model) = fragmented(&fs, "/file").await;
-    let hole = 100 * PAGE;
-    let punched = fs.punch_hole(inode, hole as u64, PAGE as u64, false).await;
-    punched.unwrap();
-    model[hole..][..PAGE].fill(0);
-    assert!(is_fragmented(&fs, inode).await);
-
-    let before = fs.stat(inode).await.unwrap();
-    let earlier = fs.open(inode).await.unwrap();
-    assert!(fs.defragment(inode).await.unwrap());
-    assert!(!fs.defragment(inode).await.unwrap());
-    assert!(!is_fragmented(&fs, inode).await);
-    assert_eq!(fs.stat(inode).await.unwrap(), before);
-    assert!(fs.read_file(inode).await.unwrap() == model);
-    assert!(earlier.read_at(0, model.len()).await.unwrap() == model);
-    cluster.check(&fs).await.unwrap();
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn defragmenting_never_loses_a_concurrent_write() {
-    let (mut cluster, fs) = started().await;
-    let writer = cluster.client().await.unwrap();
-    let (inode, mut model) = fragmented(&fs, "/file").await;
-    for round in 0..8 {
-        let write = async {
-            // Each round's write meets the rewrite at a later stage.
-            for _ in 0..round * round {
-                writer.stat(inode).await.unwrap();
-            }
-            let offset = round * 100 + 1;
-            model[offset] ^= 0xff;
-            let byte = Bytes::copy_from_slice(&model[offset..=offset]);
-            writer.write_at(inode, offset as u64, byte).await.unwrap();
-        };
-        let (defragmented, ()) = tokio::join!(fs.defragment(inode), write);
-        defragmented.unwrap();
-        assert!(fs.read_file(inode).await.unwrap() == model, "round {round}");
-    }
-    cluster.check(&fs).await.unwrap();
-}
-
 async fn extent_count(fs: &FileSystem, path: &str) -> u64 {
     let usage = fs.storage_usage(path).await.unwrap();
     usage.iter().map(|it| it.extents).sum()
@@ -165,8 +114,8 @@ async fn a_file_that_is_read_is_defragmented_unless_its_data_is_shared() {
         .await
         .unwrap();
     fs.clone_range("/file", 0, 1, "/part", 0).await.unwrap();
-    for (inode, _) in &inodes[..2] {
-        assert!(!fs.defragment(*inode).await.unwrap());
+    for (inode, model) in &inodes[..2] {
+        assert!(fs.read_file(*inode).await.unwrap() == *model);
     }
     let (inode, model) = &inodes[2];
     let (before, earlier) = (

@@ -115,6 +115,7 @@ fn to_namenode() -> Vec<Sent> {
         session: 0,
         kind: Some(kind),
         handles: Vec::new(),
+        ..QueryRequest::default()
     };
     let list = List {
         location: Location::path("/"),
@@ -133,9 +134,16 @@ fn to_namenode() -> Vec<Sent> {
                 client_name: "fuzz".to_owned(),
                 nonce: vec![3; 16],
                 resumes: false,
+                ..OpenSessionRequest::default()
             },
         ),
-        sent(Method::KeepAlive, &KeepAliveRequest { session: 77 }),
+        sent(
+            Method::KeepAlive,
+            &KeepAliveRequest {
+                session: 77,
+                ..KeepAliveRequest::default()
+            },
+        ),
         sent(
             Method::Mutate,
             &MutateRequest {
@@ -187,6 +195,7 @@ fn to_namenode() -> Vec<Sent> {
                 datanode: 1 << 40,
                 state: 1,
                 forget: false,
+                ..SetDatanodeStateRequest::default()
             },
         ),
         sent(
@@ -303,6 +312,7 @@ async fn to_datanode(fs: &FileSystem) -> Vec<Sent> {
                 pipeline: vec![ReplicaTarget::default(); 3],
                 window_bytes: 1 << 20,
                 cluster_id: fs.cluster_id().to_vec(),
+                ..OpenWrite::default()
             },
         ),
         packet,
@@ -321,6 +331,7 @@ async fn to_datanode(fs: &FileSystem) -> Vec<Sent> {
                     };
                     3
                 ],
+                ..InstructRequest::default()
             },
         ),
     ]

@@ -19,6 +19,7 @@ use cairn_protocol::messages::operation::{
     Rmdir, SealChunk, SetAttributes, SetXattr, Share, Step, Symlink, Transaction, Truncate, Unlink,
     WriteBehind,
 };
+use cairn_protocol::messages::properties::{InodeProperties, SetProperties};
 use cairn_protocol::messages::quota::{LimitChange, SetQuota};
 use cairn_protocol::messages::session::{
     MutateReply, MutateRequest, OpenSessionReply, OpenSessionRequest,
@@ -235,6 +236,17 @@ impl Imagination {
             Kind::SetTrashExempt(_) => Kind::SetTrashExempt(SetTrashExempt {
                 location: self.location(),
                 exempt: self.chance(0.2),
+            }),
+            Kind::SetProperties(_) => Kind::SetProperties(SetProperties {
+                location: self.location(),
+                mask: self.some(|it| (it.number() % 10) as i32),
+                values: InodeProperties {
+                    replication: self.number() as u32,
+                    block_size: self.number(),
+                    btime_ns: self.number(),
+                    is_implicit: self.chance(0.5),
+                    ..InodeProperties::default()
+                },
             }),
             Kind::SetQuota(_) => Kind::SetQuota(SetQuota {
                 location: self.location(),
@@ -508,6 +520,7 @@ impl Client {
             client_name: "fuzz".to_owned(),
             nonce,
             resumes: false,
+            ..OpenSessionRequest::default()
         };
         let method = Method::OpenSession.into();
         let opened: Result<(OpenSessionReply, _), _> = self

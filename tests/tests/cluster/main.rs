@@ -11,7 +11,6 @@ mod bad_input;
 mod corruption;
 mod datanode_loss;
 mod delegations;
-mod encryption;
 mod erasure;
 mod files;
 mod forged_raft;

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use cairn_client::{FileSystem, SharedDelegations};
 use cairn_protocol::ids::InodeId;
-use cairn_protocol::level;
 use cairn_protocol::messages::operation::{IfExists, RenameMode};
 use cairn_tests::harness::{ClusterOptions, MiniCluster};
 use tokio::task::JoinSet;
@@ -37,15 +36,7 @@ impl Holder {
 
 /// A cluster, a writer, and the directories `/a` and `/b`.
 async fn start(namenodes: usize) -> (MiniCluster, FileSystem, [InodeId; 2]) {
-    start_at(level::SUPPORTED, namenodes).await
-}
-
-async fn start_at(
-    founding_level: u32,
-    namenodes: usize,
-) -> (MiniCluster, FileSystem, [InodeId; 2]) {
     let options = ClusterOptions {
-        founding_level,
         namenodes,
         datanodes: 1,
         replication: 1,
@@ -80,14 +71,13 @@ async fn a_write_is_acknowledged_only_after_every_holder_has_let_go() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_holder_that_ignores_a_recall_loses_all_of_its_directories() {
-    let (mut cluster, writer, [a, b]) = start_at(level::RESTORES, 1).await;
+    let (mut cluster, writer, [a, b]) = start(1).await;
     let mut holder = Holder::start(&mut cluster).await;
     holder.acquire(&cluster, a).await;
     holder.acquire(&cluster, b).await;
     holder.tasks.shutdown().await;
     writer.mkdir("/a/new", 0o755).await.unwrap();
     assert_eq!((holder.shared.held(a), holder.shared.held(b)), (None, None));
-    assert!(!is_shared(&cluster, b));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -104,16 +94,13 @@ async fn a_new_leader_recalls_what_the_old_one_granted() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_holder_keeps_a_directory_that_it_changes_until_it_releases_all() {
-    let (mut cluster, _writer, [a, _]) = start_at(level::RESTORES, 1).await;
+    let (mut cluster, _writer, [a, _]) = start(1).await;
     let holder = Holder::start(&mut cluster).await;
     let index = holder.acquire(&cluster, a).await;
     holder.fs.mkdir("/a/own", 0o755).await.unwrap();
     assert_eq!(holder.acquire(&cluster, a).await, index);
-    assert!(is_shared(&cluster, a));
     holder.shared.release_all().await;
     assert_eq!(holder.shared.held(a), None);
-    let released = cluster.eventually(|| (!is_shared(&cluster, a)).then_some(()));
-    released.await.expect("the namenode lists no holder");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

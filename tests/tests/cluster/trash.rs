@@ -6,7 +6,6 @@ use anyhow::ensure;
 use cairn_client::{Caller, ErrorCode, FileSystem, TrashFilter, WriteOptions};
 use cairn_daemon::config::{GatewayAuth, GatewaySettings};
 use cairn_daemon::disk::sim::SimDisk;
-use cairn_protocol::level;
 use cairn_protocol::messages::maintenance::SettingsChange;
 use cairn_tests::harness::{ClusterOptions, MiniCluster, content};
 use futures::future::{join_all, try_join_all};
@@ -31,10 +30,7 @@ async fn put(fs: &FileSystem, path: &str, seed: u64, length: usize) {
 }
 
 async fn restore(fs: &FileSystem, path: &str) -> usize {
-    let report = fs
-        .restore_trash(path, TrashFilter::default(), None)
-        .await
-        .unwrap();
+    let report = fs.restore_trash(path, &Default::default()).await.unwrap();
     assert!(report.errors.is_empty(), "{:?}", report.errors);
     report.restored.len()
 }
@@ -84,10 +80,7 @@ async fn contents_go_into_a_new_directory_of_the_same_name_only_if_it_is_as_priv
     put(&fs, "/d/f", 1, 10).await;
     fs.remove_tree("/d").await.unwrap();
     fs.mkdir("/d", 0o755).await.unwrap();
-    let report = fs
-        .restore_trash("/d", TrashFilter::default(), None)
-        .await
-        .unwrap();
+    let report = fs.restore_trash("/d", &Default::default()).await.unwrap();
     assert_eq!(
         (report.restored.len(), report.errors[0].to_string().as_str()),
         (0, "/d: File exists")
@@ -113,20 +106,14 @@ async fn contents_go_into_a_new_directory_of_the_same_name_only_if_it_is_as_priv
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_upgraded_cluster_has_no_trash_until_it_is_set_and_entries_then_expire() {
-    let old = ClusterOptions {
-        founding_level: level::HDFS,
-        ..options()
-    };
-    let mut cluster = MiniCluster::start(old).await.unwrap();
+async fn a_cluster_without_a_trash_gets_one_and_entries_then_expire() {
+    let mut cluster = MiniCluster::start(options()).await.unwrap();
     let fs = cluster.client().await.unwrap();
     for path in ["/skipped", "/lost", "/kept"] {
         put(&fs, path, 1, 1000).await;
     }
     fs.skipping_trash().unlink("/skipped").await.unwrap();
-    let refused = fs.set_settings(retention(1000)).await.unwrap_err();
-    assert_eq!(refused.code(), ErrorCode::NotSupported);
-    fs.raise_level(level::TRASH).await.unwrap();
+    fs.set_settings(retention(0)).await.unwrap();
     fs.unlink("/lost").await.unwrap();
     fs.set_settings(retention(3_600_000)).await.unwrap();
     fs.unlink("/kept").await.unwrap();
@@ -184,7 +171,7 @@ async fn a_full_trash_makes_no_write_fail_and_the_oldest_files_go_first() {
         "{left:?}"
     );
     let purged = fs
-        .restore_trash("/old-0", TrashFilter::default(), None)
+        .restore_trash("/old-0", &Default::default())
         .await
         .unwrap();
     assert!(purged.errors[0].to_string().contains("for lack of space"));
@@ -260,9 +247,11 @@ async fn a_restore_names_what_is_missing_and_is_continued_by_the_same_call() {
     user.purge_trash("/home/d/purged", TrashFilter::default())
         .await
         .unwrap();
-    let mut options = cairn_client::TrashRestoreOptions::default();
-    options.to = Some("/home/e".into());
-    let first = user.restore_trash_with("/home/d", &options).await.unwrap();
+    let options = cairn_client::TrashRestoreOptions {
+        to: Some("/home/e".into()),
+        ..cairn_client::TrashRestoreOptions::default()
+    };
+    let first = user.restore_trash("/home/d", &options).await.unwrap();
     assert_eq!(first.restored, [b"/home/d".as_slice(), b"/home/d/own"]);
     let errors = Vec::from_iter(first.errors.iter().map(ToString::to_string)).join("\n");
     assert!(
@@ -271,7 +260,7 @@ async fn a_restore_names_what_is_missing_and_is_continued_by_the_same_call() {
             && !errors.contains("secret"),
         "{errors}"
     );
-    let second = root.restore_trash_with("/home/d", &options).await.unwrap();
+    let second = root.restore_trash("/home/d", &options).await.unwrap();
     assert_eq!(second.restored, [b"/home/d/secret"]);
     assert_eq!((second.already_restored, second.errors.len()), (2, 1));
     assert!(root.read_file("/home/e/secret").await.unwrap() == content(1, 10));
@@ -287,10 +276,7 @@ async fn a_journal_does_not_come_back_beside_another_database() {
         fs.unlink(path).await.unwrap();
     }
     put(&fs, "/d/db", 2, 10).await;
-    let report = fs
-        .restore_trash("/d", TrashFilter::default(), None)
-        .await
-        .unwrap();
+    let report = fs.restore_trash("/d", &Default::default()).await.unwrap();
     assert_eq!(
         (report.restored, report.errors.len()),
         (vec![b"/d/db2".to_vec()], 2)
@@ -308,7 +294,13 @@ async fn a_database_comes_back_by_name_with_the_journal_that_was_deleted_with_it
     }
     fs.remove_tree("/d").await.unwrap();
     let report = fs
-        .restore_trash("/d/db", TrashFilter::default(), Some("/old".into()))
+        .restore_trash(
+            "/d/db",
+            &cairn_client::TrashRestoreOptions {
+                to: Some("/old".into()),
+                ..Default::default()
+            },
+        )
         .await
         .unwrap();
     assert_eq!(report.restored, [b"/d/db".as_slice(), b"/d/db-wal"]);

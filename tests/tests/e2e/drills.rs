@@ -22,7 +22,8 @@ pub(crate) fn recover(nodes: &mut Nodes, source: &str, datanodes: &[&str]) {
         nodes.start_with(datanode, &["--adopt"]);
     }
     nodes.wait_alive(datanodes.len());
-    nodes.wait_verdict("IN RECOVERY: the cluster is read-only and deletes nothing; start");
+    nodes.wait_verdict("IN RECOVERY: the cluster is read-only and deletes nothing");
+    nodes.wait_verdict("Start every datanode with --adopt");
 }
 
 fn move_aside(nodes: &Nodes, from: &str, to: &str) {

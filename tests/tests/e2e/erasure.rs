@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::os::unix::fs::FileExt;
-use std::path::PathBuf;
 
 use super::drills::recover;
 use super::mounted::{Mounted, can_mount, tool};
@@ -266,8 +265,8 @@ fn the_newest_backup_outlasts_its_hold_and_an_older_one_is_refused() {
 
 /// Trap 9.
 #[test]
-#[ignore = "needs the released programs: make test-upgrade"]
-fn the_mounts_of_releases_keep_a_file_open_through_conversion_and_losses() {
+#[ignore = "needs the released program: make test-upgrade"]
+fn the_last_release_keeps_a_file_open_through_conversion_and_losses() {
     const PART: usize = 20 << 20;
     if !can_mount() {
         return;
@@ -277,32 +276,22 @@ fn the_mounts_of_releases_keep_a_file_open_through_conversion_and_losses() {
     let bytes = content(1, 3 * PART);
     fs::write(nodes.path("tree/large"), &bytes).unwrap();
     nodes.dfs(&["put", &nodes.path("tree/large"), "/tree"]).ok();
-    let mounts = ["35f5d3d", "b725415", "53da619b", "9906d3cb", "87a23fb0"].map(|commit| {
-        nodes.program = PathBuf::from(std::env::var_os("CAIRN_RELEASES").unwrap())
-            .join(commit)
-            .join("dfs");
-        Mounted::start(
-            nodes.command(&["mount", "-f"]),
-            nodes.path(commit).into(),
-            &[],
-        )
-    });
+    nodes.program = super::upgrade::released();
+    let mount = Mounted::start(
+        nodes.command(&["mount", "-f"]),
+        nodes.path("mount").into(),
+        &[],
+    );
     nodes.program = binary();
-    let files = mounts
-        .each_ref()
-        .map(|it| fs::File::open(it.path().join("tree/large")).unwrap());
+    let file = fs::File::open(mount.path().join("tree/large")).unwrap();
     // Backwards, so that no part was read ahead.
     let check = |part: usize| {
-        for file in &files {
-            let mut found = vec![0; PART];
-            file.read_exact_at(&mut found, (part * PART) as u64)
-                .unwrap();
-            assert!(found == bytes[part * PART..][..PART]);
-        }
+        let mut found = vec![0; PART];
+        file.read_exact_at(&mut found, (part * PART) as u64)
+            .unwrap();
+        assert!(found == bytes[part * PART..][..PART]);
     };
-    files
-        .iter()
-        .for_each(|it| it.read_exact_at(&mut [0], 0).unwrap());
+    file.read_exact_at(&mut [0], 0).unwrap();
     check(2);
     convert(&nodes, "rs-3-2", "/tree");
     wait_originals_deleted(&nodes);
@@ -311,17 +300,11 @@ fn the_mounts_of_releases_keep_a_file_open_through_conversion_and_losses() {
     nodes.kill("d1");
     nodes.kill("d2");
     check(0);
-    drop(files);
-    for mount in mounts {
-        tool(
-            "diff",
-            &[
-                "-r".into(),
-                nodes.path("tree").into(),
-                mount.path().join("tree"),
-            ],
-        )
-        .ok();
-        mount.unmount();
-    }
+    drop(file);
+    tool(
+        "diff",
+        &["-r", &nodes.path("tree"), &nodes.path("mount/tree")],
+    )
+    .ok();
+    mount.unmount();
 }

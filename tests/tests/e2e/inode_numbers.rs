@@ -250,7 +250,7 @@ async fn the_feed_carries_no_attributes_out_of_a_closed_directory() {
     let (scope, file) = (CacheScope::new(&fs), number(&cluster, "/top/open/file").0);
     scope.extend([file].into_iter());
     let mut watch = scope.watch(true).await.unwrap();
-    watch.extension_mut().with_attributes = true;
+    watch.template_mut().with_attributes = true;
     for (mode, expected) in [("755", vec![(file, 0o755)]), ("700", Vec::new())] {
         cluster.run(["chmod", "-R", mode, "/top"]).ok();
         watch.next().await.unwrap();

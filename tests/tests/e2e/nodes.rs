@@ -21,7 +21,7 @@ pub(crate) struct Nodes {
     pub(crate) program: PathBuf,
     /// Appended to the `[cluster]` section of the namenodes.
     pub(crate) settings: String,
-    /// Whether the settings turn the trash off. Version 0.1.0 does not know that key.
+    /// Whether the settings turn the trash off.
     pub(crate) disables_trash: bool,
     work: TempDir,
 }
@@ -38,6 +38,26 @@ impl Nodes {
             disables_trash: true,
             work: tempfile::tempdir().expect("a directory"),
         }
+    }
+
+    /// The nodes of a recording that was unpacked in `work`. Nothing runs yet.
+    pub(crate) fn recorded(work: TempDir) -> Self {
+        let mut nodes = Self::new(3);
+        // The recorded namenodes know each other by their ports.
+        nodes.first_port = 9739;
+        nodes.work = work;
+        for number in 1..=3 {
+            for (node, role) in [("n", "namenode"), ("d", "datanode")] {
+                let recorded = format!("cluster/{role}-{number}");
+                let link = nodes.path(&format!("{node}{number}"));
+                std::os::unix::fs::symlink(recorded, link).expect("link the directory");
+            }
+        }
+        nodes
+    }
+
+    pub(crate) fn work(&self) -> &TempDir {
+        &self.work
     }
 
     /// A founded cluster.
@@ -200,12 +220,15 @@ impl Nodes {
         eventually(what, || holds(&self.status()));
     }
 
-    /// Waits until the first line of the status contains `text`, and returns the line.
+    /// Waits until the status or the advice of a finding contains `text`, and returns all of them.
     pub(crate) fn wait_verdict(&self, text: &str) -> String {
         let mut verdict = String::new();
         eventually(&format!("the status says `{text}`"), || {
             let status = self.status();
             verdict = status["verdict"].as_str().unwrap_or_default().to_owned();
+            for finding in status["findings"].as_array().into_iter().flatten() {
+                verdict += &format!(" {}", finding["advice"].as_str().expect("advice"));
+            }
             verdict.contains(text)
         });
         verdict

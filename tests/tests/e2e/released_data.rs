@@ -1,67 +1,103 @@
 //! What a release stored opens, whole, in this version. `scripts/record-data-directory` made the recordings.
 
+use std::fs;
+
+use cairn_protocol::level;
 use tempfile::{TempDir, tempdir};
 
+use super::drills::recover;
 use super::mounted::tool;
 use super::nodes::Nodes;
 use super::program::{Cluster, eventually};
 
-fn unpack(level: u32) -> TempDir {
+/// The highest level of each release.
+const RELEASES: [u32; 5] = [1, 8, 14, 15, 16];
+
+pub(crate) fn unpack(name: &str) -> TempDir {
     let work = tempdir().expect("a directory");
-    let recording = format!(
-        "{}/recordings/level-{level}.tar.gz",
-        env!("CARGO_MANIFEST_DIR")
-    );
-    tool(
-        "tar",
-        &[
-            "-xf",
-            &recording,
-            "-C",
-            work.path().to_str().expect("UTF-8"),
-        ],
-    )
-    .ok();
+    let recording = format!("{}/recordings/{name}.tar.gz", env!("CARGO_MANIFEST_DIR"));
+    let directory = work.path().to_str().expect("UTF-8");
+    tool("tar", &["-xf", &recording, "-C", directory]).ok();
     work
 }
 
 /// One after the other, because the recorded clusters use the same ports.
 #[test]
 fn a_cluster_that_crashed_at_any_level_opens_whole_and_accepts_changes() {
-    for level in (1..=4).chain(8..=cairn_protocol::level::RECORDED) {
-        open_and_change(level);
+    for level in (1..=4).chain(8..=level::RECORDED) {
+        let mut nodes = Nodes::recorded(unpack(&format!("level-{level}")));
+        if RELEASES.contains(&level) && level < level::FLOOR {
+            kill_the_first_leader(&mut nodes);
+        }
+        open_and_change(nodes.work(), level);
     }
 }
 
-#[test]
-fn a_backup_of_level_2_is_recovered() {
-    let backups = unpack(2);
-    let source = backups.path().join("backups");
-    let nodes = Nodes::new(1);
-    let settings = nodes.configure("n1");
-    let recover = [
-        "namenode",
-        "recover",
-        source.to_str().unwrap(),
-        "--config",
-        &settings,
-    ];
-    let said = nodes.dfs(&recover).text();
-    assert!(said.starts_with("recovered 54 files"), "{said}");
+/// The raise needs no datanode and only two namenodes, and another leader completes it.
+fn kill_the_first_leader(nodes: &mut Nodes) {
+    nodes.start("n1");
+    nodes.start("n2");
+    let mut leader = None;
+    eventually("a leader begins the raise", || {
+        // Without a pause, because the raise takes only milliseconds.
+        leader = (0..2000).find_map(|_| {
+            let leads = |node: &&str| nodes.log(node).contains("raising the feature level");
+            ["n1", "n2"].into_iter().find(leads)
+        });
+        leader.is_some()
+    });
+    let leader = leader.expect("a leader");
+    nodes.kill(leader);
+    nodes.start("n3");
+    nodes.wait_serving("n3");
+    assert_eq!(nodes.status()["level"], level::FLOOR);
+    for node in ["n1", "n2", "n3"].into_iter().filter(|it| *it != leader) {
+        nodes.kill(node);
+    }
 }
 
-fn open_and_change(level: u32) {
-    let work = unpack(level);
-    let at = |name: &str| {
-        work.path()
-            .join(name)
-            .into_os_string()
-            .into_string()
-            .expect("UTF-8")
-    };
-    let cluster = Cluster::up(&work, &["--processes"]);
+/// The first release had no backups.
+#[test]
+fn the_metadata_backup_of_each_release_is_recovered_and_serves_its_files() {
+    for level in [2].iter().chain(&RELEASES[1..]) {
+        let (work, mut nodes) = (unpack(&format!("level-{level}")), Nodes::new(1));
+        let datanodes = ["d1", "d2", "d3"];
+        let sources = [
+            "cluster/datanode-1",
+            "cluster/datanode-2",
+            "cluster/datanode-3",
+        ];
+        for (from, to) in sources
+            .into_iter()
+            .zip(datanodes)
+            .chain([("backups", "backups")])
+        {
+            fs::rename(work.path().join(from), nodes.path(to)).unwrap();
+        }
+        recover(&mut nodes, "backups", &datanodes);
+        assert_eq!(nodes.status()["level"], level::FLOOR);
+        nodes.dfs(&["get", "/tree", &nodes.path("found")]).ok();
+        // These were changed after the backup.
+        let later = ["1", "2", "clone", "log", "moved", "synced", "zero"];
+        let mut diff = Vec::from_iter(later.map(|it| format!("--exclude={it}")));
+        let expected = work.path().join("expected").display().to_string();
+        diff.extend([
+            "-r".into(),
+            "--no-dereference".into(),
+            expected,
+            nodes.path("found"),
+        ]);
+        tool("diff", &diff).ok();
+        assert_eq!(fs::read(nodes.path("found/many/2")).unwrap(), b"1\n2\n");
+    }
+}
+
+fn open_and_change(work: &TempDir, level: u32) {
+    let at = |name: &str| work.path().join(name).display().to_string();
+    let cluster = Cluster::up(work, &["--processes"]);
     let dfs = |arguments: &[&str]| cluster.run([&["--user", "0"], arguments].concat());
 
+    assert_eq!(cluster.status()["level"], level::FLOOR);
     dfs(&["get", "/tree", &at("found")]).ok();
     tool(
         "diff",
@@ -115,7 +151,6 @@ fn open_and_change(level: u32) {
         dfs(&["du", "-sb", "/tree"]).text(),
         dfs(&["count", "/tree"]).text(),
     ];
-    dfs(&["admin", "upgrade"]).ok();
     eventually("the files are counted", || {
         dfs(&["quota", "ls", "/tree"]).status == Some(0)
     });
@@ -128,6 +163,7 @@ fn open_and_change(level: u32) {
         dfs(&["snapshot", "create", "/tree", "s"]).status == Some(0)
     });
     dfs(&["get", "/tree", &at("before")]).ok();
+    dfs(&["admin", "upgrade"]).ok();
     for path in ["/tree/hard", "/tree/clone"] {
         dfs(&["truncate", "-s", "1", path]).ok();
     }

@@ -1,4 +1,4 @@
-//! The rolling upgrade of docs/guide/upgrade.md, from the real program of each release. `make test-upgrade` builds those and runs this.
+//! The rolling upgrade of docs/guide/upgrade.md, from the real program of the last release. `make test-upgrade` builds that and runs this.
 
 use std::fs;
 use std::path::PathBuf;
@@ -13,6 +13,7 @@ use super::mounted::{Mounted, can_mount, tool};
 use super::node_faults::make_directories;
 use super::nodes::Nodes;
 use super::program::{binary, content, eventually};
+use super::released_data::unpack;
 
 /// Stores files through a mount and with `dfs put`, and keeps local copies. Any failed operation fails the test.
 struct Load {
@@ -85,63 +86,11 @@ fn roll(nodes: &mut Nodes, load: &Load, names: &[&str]) {
 
 #[test]
 #[ignore = "needs the released program: make test-upgrade"]
-fn a_cluster_of_0_1_0_is_upgraded_downgraded_and_upgraded_under_load() {
-    upgrade("35f5d3d", level::FIRST);
-}
-
-#[test]
-#[ignore = "needs the released program: make test-upgrade"]
-fn a_cluster_of_0_2_0_is_upgraded_downgraded_and_upgraded_under_load() {
-    upgrade("b725415", level::S3);
-}
-
-#[test]
-#[ignore = "needs the released program: make test-upgrade"]
-fn a_cluster_of_0_3_0_is_upgraded_downgraded_and_upgraded_under_load() {
-    upgrade("53da619b", level::MIRRORS);
-}
-
-#[test]
-#[ignore = "needs the released program: make test-upgrade"]
-fn a_cluster_of_0_4_0_is_upgraded_downgraded_and_upgraded_under_load() {
-    upgrade("9906d3cb", level::V0_4);
-}
-
-#[test]
-#[ignore = "needs the released program: make test-upgrade"]
-fn a_cluster_of_0_5_0_is_upgraded_downgraded_and_upgraded_under_load() {
-    upgrade("87a23fb0", level::V0_5);
-}
-
-#[test]
-#[ignore = "needs the released program: make test-upgrade"]
-fn a_cluster_of_0_3_0_mirrors_s3_metadata_after_the_upgrade() {
-    super::sync::upgrade_a_mirror();
-}
-
-#[test]
-#[ignore = "needs the released program: make test-upgrade"]
-fn a_cluster_of_0_3_0_exchanges_votes_snapshots_and_leadership_with_new_namenodes() {
-    mix_namenodes("53da619b");
-}
-
-#[test]
-#[ignore = "needs the released program: make test-upgrade"]
-fn a_cluster_of_0_4_0_exchanges_votes_snapshots_and_leadership_with_new_namenodes() {
-    mix_namenodes("9906d3cb");
-}
-
-#[test]
-#[ignore = "needs the released program: make test-upgrade"]
-fn a_cluster_of_0_5_0_exchanges_votes_snapshots_and_leadership_with_new_namenodes() {
-    mix_namenodes("87a23fb0");
-}
-
-fn mix_namenodes(commit: &str) {
+fn the_last_release_exchanges_votes_snapshots_and_leadership_with_new_namenodes() {
     if !can_mount() {
         return;
     }
-    let (old, new) = (released(commit), binary());
+    let (old, new) = (released(), binary());
     let mut nodes = Nodes::new(3);
     nodes.program = old.clone();
     nodes.settings =
@@ -198,6 +147,49 @@ fn mix_namenodes(commit: &str) {
     }
 }
 
+#[test]
+#[ignore = "needs the released program: make test-upgrade"]
+fn the_last_release_at_an_older_level_is_raised_by_the_first_new_leader_and_can_return() {
+    if !can_mount() {
+        return;
+    }
+    let (old, new) = (released(), binary());
+    let mut nodes = Nodes::recorded(unpack(&format!("level-{}", level::FLOOR - 1)));
+    nodes.program = old.clone();
+    for node in ["n1", "n2", "n3", "d1", "d2", "d3"] {
+        nodes.start(node);
+    }
+    nodes.wait_healthy();
+    let path = nodes.path("mount");
+    let mount = Mounted::start(nodes.command(&["mount", "-f"]), path.clone().into(), &[]);
+    let load = Load::start(&nodes, &mount);
+    nodes.make_leader("n1");
+
+    // A new client reads, and explains why it does not write. It leaves the old mount running.
+    nodes.program = new;
+    assert_eq!(nodes.dfs(&["cat", "/tree/many/3"]).text(), "1\n2\n3\n");
+    nodes.dfs(&["mkdir", "/early"]).fails(1, "feature level");
+    nodes
+        .dfs(&["mount", &path, "--takeover"])
+        .fails(1, "feature level");
+    roll(&mut nodes, &load, &["n2", "n3"]);
+    assert_eq!(nodes.status()["level"], level::FLOOR - 1);
+    roll(&mut nodes, &load, &["n1"]);
+    assert_eq!(nodes.status()["level"], level::FLOOR);
+    nodes.dfs(&["mount", &path, "--takeover"]).ok();
+    load.wait_for_progress();
+
+    nodes.program = old;
+    nodes.dfs(&["mount", &path, "--takeover"]).ok();
+    roll(&mut nodes, &load, &["n2", "n3", "n1"]);
+    load.finish();
+    mount.unmount();
+    nodes.check_tree("load");
+    nodes.dfs(&["get", "/tree", &nodes.path("tree")]).ok();
+    let trees = [nodes.path("expected"), nodes.path("tree")];
+    tool("diff", &["-r", "--no-dereference", &trees[0], &trees[1]]).ok();
+}
+
 /// If the leader refused its successor's first ballot, the election would take another term.
 fn transfer_in_one_term(nodes: &Nodes, from: &str, to: &str) {
     let term = || nodes.status()["term"].as_u64().expect("a term");
@@ -209,9 +201,8 @@ fn transfer_in_one_term(nodes: &Nodes, from: &str, to: &str) {
     });
 }
 
-fn released(commit: &str) -> PathBuf {
-    let releases = PathBuf::from(std::env::var_os("CAIRN_RELEASES").expect("the old programs"));
-    releases.join(commit).join("dfs")
+pub(crate) fn released() -> PathBuf {
+    PathBuf::from(std::env::var_os("RELEASED").expect("the program of the last release"))
 }
 
 /// The new program inherits `wsync`, and starts a journal only once that is turned off.
@@ -245,8 +236,10 @@ fn take_over_old_mount(nodes: &mut Nodes) {
     mount.unmount();
 }
 
-fn upgrade(commit: &str, old_level: u32) {
-    let old = released(commit);
+#[test]
+#[ignore = "needs the released program: make test-upgrade"]
+fn the_last_release_is_upgraded_downgraded_and_upgraded_under_load() {
+    let old = released();
     if !can_mount() {
         return;
     }
@@ -268,17 +261,11 @@ fn upgrade(commit: &str, old_level: u32) {
     nodes.make_leader("n2");
     let refused = nodes.dfs(&["admin", "upgrade"]);
     refused.fails(1, &format!("datanode {} runs older", nodes.address("d3")));
-    if old_level < level::BACKUP {
-        nodes.dfs(&["admin", "pause"]).fails(1, "feature level 2");
-    }
-    let has_trash = old_level >= level::TRASH;
-    if has_trash {
-        nodes.put_tree("deleted", 5);
-        nodes.dfs(&["rm", "-r", "/deleted"]).ok();
-    }
+    nodes.put_tree("deleted", 5);
+    nodes.dfs(&["rm", "-r", "/deleted"]).ok();
     nodes.dfs(&["admin", "settings", "session_ttl=20s"]).ok();
     roll(&mut nodes, &load, &["d3", "n3", "n1"]);
-    assert_eq!(nodes.status()["level"], old_level);
+    assert_eq!(nodes.status()["level"], level::FLOOR);
 
     nodes.program = old.clone();
     roll(&mut nodes, &load, &all);
@@ -295,10 +282,8 @@ fn upgrade(commit: &str, old_level: u32) {
     nodes
         .dfs(&["namenode", "backup", &nodes.path("backups")])
         .ok();
-    if has_trash {
-        nodes.dfs(&["trash", "restore", "/deleted"]).ok();
-        nodes.check_tree("deleted");
-    }
+    nodes.dfs(&["trash", "restore", "/deleted"]).ok();
+    nodes.check_tree("deleted");
     // A new member replays the log from its first entry.
     nodes.start("n4");
     let add = ["namenode", "add", &nodes.address("n4")];
@@ -314,13 +299,9 @@ fn upgrade(commit: &str, old_level: u32) {
     )
     .ok();
     mount.unmount();
-    if old_level >= level::MIRRORS {
-        take_over_old_mount(&mut nodes);
-    }
-    if has_trash {
-        nodes.dfs(&["rm", "-r", "/before"]).ok();
-        nodes.dfs(&["trash", "restore", "/before"]).ok();
-    }
+    take_over_old_mount(&mut nodes);
+    nodes.dfs(&["rm", "-r", "/before"]).ok();
+    nodes.dfs(&["trash", "restore", "/before"]).ok();
     nodes.check_tree("before");
     nodes.check_tree("load");
     // A chunk that was written during a restart may still await its third replica.

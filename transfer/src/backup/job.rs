@@ -7,7 +7,6 @@ use anyhow::{Context, Result, bail, ensure};
 use cairn_client::{
     Attributes, ErrorCode, FileSystem, InodeId, InodeKind, Place, SnapshotSchedule, XattrMode, join,
 };
-use cairn_protocol::level;
 use cairn_protocol::messages::backup_job::{
     BackupJob, JOB_XATTR_PREFIX, JobSnapshot, MANIFEST_NAME,
 };
@@ -16,7 +15,7 @@ use prost::Message;
 use super::survey::survey;
 use crate::mirror::{time_in, time_text};
 use crate::observer::Observer;
-use crate::paths::{found, is_below, parent, without_links};
+use crate::paths::{found, is_below, parent};
 use crate::text::escape;
 
 const NAME_BYTES_MAX: usize = 64;
@@ -35,15 +34,6 @@ pub fn parse_name(text: &str) -> Result<String, String> {
             "a job's name has up to {NAME_BYTES_MAX} ASCII letters, digits, `-`, `_` and `.`, and starts with a letter or digit"
         )),
     }
-}
-
-pub(super) fn require_level(fs: &FileSystem) -> Result<()> {
-    ensure!(
-        fs.feature_level() >= level::V0_5,
-        "backups need feature level {}: see `dfs admin upgrade`",
-        level::V0_5
-    );
-    Ok(())
 }
 
 pub(super) async fn load(fs: &FileSystem, name: &str) -> Result<BackupJob> {
@@ -180,7 +170,6 @@ impl Backup {
         path: &[u8],
         observer: &dyn Observer,
     ) -> Result<Self> {
-        require_level(fs)?;
         let (directory, shown) = (fs.stat(path).await?, escape(path));
         ensure!(
             directory.kind() == InodeKind::Directory,
@@ -190,7 +179,7 @@ impl Backup {
             fs.internal().backup_jobs().await?,
             fs.status_summary().await?.time_ms,
         );
-        let (path, mut job) = (without_links(fs, path).await?, BackupJob::default());
+        let (path, mut job) = (fs.real_path(path).await?, BackupJob::default());
         match jobs.iter().find(|it| it.name == name) {
             Some(old) if old.path == path => job = old.clone(),
             Some(old) => bail!(

@@ -109,7 +109,7 @@ impl Manifest {
             bytes.len() as u64 <= MANIFEST_BYTES_MAX,
             "a manifest has at most 256 MiB"
         );
-        let text = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
+        let text = cairn_protocol::config::text::strip_bom(bytes)?;
         let file: Value = serde_json::from_slice(text).context("the manifest is damaged")?;
         let format = file["format"]
             .as_u64()

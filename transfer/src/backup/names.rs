@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use anyhow::{Context, Result, bail};
 use cairn_client::{Caller, ErrorCode, FileSystem};
+use cairn_protocol::Method;
 use cairn_protocol::messages::binding::{
     BoundIdentity, ListBindingsReply, ListBindingsRequest, SetBindingReply, SetBindingRequest,
 };
 use cairn_protocol::messages::names::NameKind;
-use cairn_protocol::method::MethodExtension;
 
 use super::manifest::{Manifest, Name};
 use crate::observer::Observer;
@@ -20,10 +20,7 @@ async fn bindings(fs: &FileSystem) -> Result<Bindings> {
     let (mut request, mut all) = (ListBindingsRequest::default(), Bindings::new());
     request.caller = fs.asker();
     loop {
-        let page: ListBindingsReply = match fs
-            .internal()
-            .call(MethodExtension::ListBindings, &request)
-            .await
+        let page: ListBindingsReply = match fs.internal().call(Method::ListBindings, &request).await
         {
             // A cluster without tokens has no logins.
             Err(error) if error.code() == ErrorCode::NotSupported => return Ok(all),
@@ -165,10 +162,7 @@ pub(super) async fn register(
             let mut request = SetBindingRequest::default();
             (request.caller, request.user, request.adds) = (fs.asker(), user.name.clone(), true);
             request.identity = Some(BoundIdentity::new(issuer, subject));
-            let bound = fs
-                .internal()
-                .call(MethodExtension::SetBinding, &request)
-                .await;
+            let bound = fs.internal().call(Method::SetBinding, &request).await;
             match bound {
                 // The cluster has no logins, or other issuers.
                 Err(error)

@@ -17,13 +17,12 @@ use cairn_protocol::names::is_table_id;
 use cairn_protocol::space::size_with_unit;
 use futures::{StreamExt, TryStreamExt, stream};
 
-use super::job::require_level;
 use super::manifest::Manifest;
 use super::names::{self, Translation};
 use super::state::{self, StateWriter};
 use super::tally::{Pages, REQUESTS_MAX, Totals};
 use crate::observer::Observer;
-use crate::paths::{base_name, found, parent, without_links};
+use crate::paths::{base_name, found, parent};
 use crate::text::escape;
 use crate::xattrs::{ACCESS_LIST, DEFAULT_LIST, is_acl};
 
@@ -76,10 +75,7 @@ async fn resolve_target(fs: &FileSystem, path: &[u8]) -> Result<Vec<u8>> {
         path != b"/",
         "a restore cannot replace the root: name a new directory, and move its entries afterwards"
     );
-    Ok(join(
-        &without_links(fs, &parent(path)).await?,
-        &base_name(path),
-    ))
+    Ok(join(&fs.real_path(&parent(path)).await?, &base_name(path)))
 }
 
 /// The target must be absent, or empty and without settings.
@@ -129,7 +125,6 @@ impl Restore {
         path: &[u8],
         observer: Arc<dyn Observer>,
     ) -> Result<Self> {
-        require_level(fs)?;
         let (fs, target) = (fs.skipping_trash(), resolve_target(fs, path).await?);
         let private = join(
             &parent(&target),

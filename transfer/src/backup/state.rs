@@ -4,19 +4,19 @@
 //! policies of buckets are left out.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, anyhow};
 use cairn_client::{
-    AttributeChange, Attributes, ErrorCode, FileSystem, InodeId, InodeKind, LimitChange,
-    SnapshotSchedule, StoragePolicy, XattrMode, counted, join,
+    AttributeChange, Attributes, Copier, ErrorCode, FileSystem, InodeId, InodeKind,
+    InodeProperties, SnapshotSchedule, StoragePolicy, XattrMode, join,
 };
 use cairn_protocol::messages::backup_job::{
     HiddenState, InodeSettings, OBJECT_XATTR, SETTINGS_XATTR,
 };
 use cairn_protocol::messages::bucket::{BucketIdentity, BucketSetting, CORS_XATTR};
 use cairn_protocol::messages::expiry::{ExpiryAction, ExpiryPolicy};
-use cairn_protocol::messages::object_state::{OBJECT_STATE_XATTR, ObjectState};
+use cairn_protocol::messages::object_state::ObjectState;
 use futures::{StreamExt, TryStreamExt, stream};
 use prost::Message;
 
@@ -89,8 +89,6 @@ pub(super) struct StateWriter {
     pub(super) target: Vec<u8>,
     observer: Arc<dyn Observer>,
     has_lost: AtomicBool,
-    /// The files whose block size is now the cluster's.
-    block_sizes: AtomicU64,
 }
 
 impl StateWriter {
@@ -106,7 +104,6 @@ impl StateWriter {
             target,
             observer,
             has_lost: AtomicBool::new(false),
-            block_sizes: AtomicU64::new(0),
         }
     }
 
@@ -165,49 +162,14 @@ impl StateWriter {
 
     async fn apply(&self, found: &Found) -> Result<()> {
         let (fs, inode, hidden) = (&self.fs, found.inode(), read(&self.fs, found).await?);
-        if !hidden.object.is_empty() {
-            if let Some(cors) = ObjectState::decode(&hidden.object[..])?.cors {
-                self.set_cors(found, *cors).await?;
-            }
-            fs.set_xattr(
-                inode,
-                OBJECT_STATE_XATTR,
-                hidden.object.clone(),
-                XattrMode::Set,
-                false,
-            )
-            .await?;
+        if let Some(cors) = ObjectState::decode(&hidden.object[..])?.cors {
+            self.set_cors(found, *cors).await?;
         }
-        let settings = InodeSettings::decode(&hidden.settings[..])?;
-        if settings.replication != 0 {
-            let change = AttributeChange {
-                replication: Some(settings.replication),
-                ..AttributeChange::default()
-            };
-            self.note(
-                &found.path,
-                "its replication",
-                fs.set_attributes(inode, change).await.map(drop),
-            );
-        }
-        if let Some(quota) = settings.quota {
-            let [names, space] =
-                [quota.names, quota.space].map(|limit| Some(LimitChange { limit }));
-            self.note(
-                &found.path,
-                "its quota",
-                fs.set_quota(inode, names, space).await,
-            );
-        }
-        if settings.is_trash_exempt {
-            self.note(
-                &found.path,
-                "its exemption from the trash",
-                fs.set_trash_exempt(inode, true).await,
-            );
-        }
-        if ![0, fs.settings().chunk_size].contains(&settings.block_size) {
-            self.block_sizes.fetch_add(1, Ordering::Relaxed);
+        let wanted = hidden.properties()?;
+        let mask = Copier::Backup.mask(&wanted, &InodeProperties::default());
+        for (property, error) in fs.set_properties(inode, &wanted, &mask).await? {
+            let what = format!("its {}", property.name());
+            self.note(&found.path, &what, Err(anyhow!(error.cause())));
         }
         for (name, _) in hidden.xattrs() {
             remove_xattr(fs, inode, name).await?;
@@ -285,10 +247,6 @@ impl StateWriter {
 
     /// Returns whether every setting that can be restored was.
     pub(super) fn finish(&self) -> bool {
-        if let count @ 1.. = self.block_sizes.load(Ordering::Relaxed) {
-            let files = counted(count, "file has", "files have");
-            self.warn(b"", &format!("{files} this cluster's block size instead of their own, which changes their HDFS checksums"));
-        }
         !self.has_lost.load(Ordering::Relaxed)
     }
 }

@@ -12,16 +12,15 @@ use prost::Message;
 use super::job;
 use super::tally::{Found, Pages};
 use crate::cluster::ClusterDirectory;
-use crate::engine::objects::{Side, Sides};
+use crate::engine::buckets::{Side, Sides};
 use crate::engine::{Deletion, Options, Roots, Run};
 use crate::exclude::Excludes;
 use crate::observer::Observer;
 use crate::owners::Owners;
-use crate::paths::without_links;
 use crate::report::Report;
 use crate::text::escape;
 
-/// The settings that are not the defaults, by path. A restore cannot keep block sizes.
+/// The settings that are not the defaults, by path.
 async fn settings(fs: &FileSystem, top: &Attributes) -> Result<BTreeMap<Vec<u8>, InodeSettings>> {
     let (mut pages, mut all) = (Pages::new(fs, top.inode), BTreeMap::new());
     let mut next = Some(vec![Found::top(top.clone())]);
@@ -31,8 +30,7 @@ async fn settings(fs: &FileSystem, top: &Attributes) -> Result<BTreeMap<Vec<u8>,
             .into_iter()
             .zip(fs.internal().hidden_states(&inodes).await?)
         {
-            let mut settings = InodeSettings::decode(&hidden.settings[..])?;
-            settings.block_size = 0;
+            let settings = InodeSettings::decode(&hidden.settings[..])?;
             if settings != InodeSettings::default() {
                 all.insert(found.path, settings);
             }
@@ -73,8 +71,7 @@ pub async fn verify(
     });
     let sides = Sides {
         source: side(record.path.clone()),
-        target: side(without_links(fs, path).await?),
-        carries_objects: true,
+        target: side(fs.real_path(path).await?),
         ignores_policies: true,
         backfills: false,
         default_block_size: fs.settings().chunk_size,
@@ -120,7 +117,7 @@ pub async fn verify(
     let mut paths = wanted.keys().chain(found.keys());
     if let Some(path) = paths.find(|it| wanted.get(*it) != found.get(*it)) {
         bail!(
-            "{shown} differs from the snapshot {} in the replication, quota, storage policy or trash exemption of ./{}",
+            "{shown} differs from the snapshot {} in the replication, block size, quota, storage policy or trash exemption of ./{}",
             snapshot.name,
             escape(path)
         );

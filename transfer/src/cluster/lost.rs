@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Result, ensure};
-use cairn_client::{Attributes, ErrorCode, FileSystem, InodeId, InodeKind};
+use cairn_client::{Attributes, FileSystem, InodeKind};
 use futures::{StreamExt, TryStreamExt, stream};
 
 use crate::tree::{Entry, Listing};
@@ -14,13 +14,7 @@ const FILES_PER_REQUEST: usize = 1000;
 
 /// Whether the cluster has no lost file at all. The cost does not depend on its files or chunks.
 pub async fn is_all_readable(fs: &FileSystem) -> Result<bool> {
-    match fs.internal().find_lost_files(&[], 0).await {
-        Err(error) if error.code() == ErrorCode::NotSupported => {
-            let counts = fs.status_summary().await?.counts;
-            Ok(counts.chunks_unavailable + counts.chunks_lossy == 0)
-        }
-        reply => Ok(reply?.is_all_readable),
-    }
+    Ok(fs.internal().find_lost_files(&[], 0).await?.is_all_readable)
 }
 
 /// Whether some bytes of a file cannot be read now.
@@ -54,13 +48,10 @@ async fn among(fs: &FileSystem, mut files: Vec<&Attributes>) -> Result<BTreeSet<
     files.retain(|it| it.kind() == InodeKind::File && it.size > 0);
     let (mut lost, mut rest, mut offset) = (BTreeSet::new(), &files[..], 0);
     while !rest.is_empty() {
-        let page = match fs.internal().find_lost_files(rest, offset).await {
-            Err(error) if error.code() == ErrorCode::NotSupported => {
-                return Box::pin(in_older_cluster(fs, &files)).await;
-            }
-            Ok(page) if page.is_all_readable => break,
-            page => page?,
-        };
+        let page = fs.internal().find_lost_files(rest, offset).await?;
+        if page.is_all_readable {
+            break;
+        }
         ensure!(
             page.finished > 0 || page.offset > offset,
             "the search for lost files makes no progress"
@@ -70,36 +61,6 @@ async fn among(fs: &FileSystem, mut files: Vec<&Attributes>) -> Result<BTreeSet<
             page.offset,
         );
         lost.extend(page.lost);
-    }
-    Ok(lost)
-}
-
-/// Before version 0.4.0 only the superuser can ask. Others have to read the files.
-async fn in_older_cluster(fs: &FileSystem, files: &[&Attributes]) -> Result<BTreeSet<u64>> {
-    use ErrorCode::{NotPermitted, NotSupported, PermissionDenied};
-    let mut lost = BTreeSet::new();
-    if is_all_readable(fs).await? {
-        return Ok(lost);
-    }
-    let inodes = Vec::from_iter(files.iter().map(|it| InodeId(it.inode)));
-    match fs.fsck_files(&inodes).await {
-        Err(error) if matches!(error.code(), NotPermitted | NotSupported | PermissionDenied) => {
-            for inode in inodes {
-                let mut stream = fs.open(inode).await?.stream(0);
-                while let Some(read) = stream.next().await.transpose() {
-                    if read.is_err() {
-                        lost.insert(inode.0);
-                        break;
-                    }
-                }
-            }
-        }
-        found => lost.extend(
-            found?
-                .iter()
-                .filter(|it| it.problem.severe)
-                .map(|it| it.inode),
-        ),
     }
     Ok(lost)
 }

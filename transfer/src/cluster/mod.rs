@@ -10,10 +10,10 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use cairn_client::{
     AttributeChange, Attributes, Caller, CopyOptions, ErrorCode, FileChecksum, FileSystem,
-    IfExists, InodeId, InodeKind, Place, RenameMode, Subject, WriteOptions, XattrMode, join,
+    IfExists, InodeId, InodeKind, InodeProperties, Place, Property, RenameMode, Subject,
+    WriteOptions, XattrMode, join,
 };
 use cairn_protocol::messages::common::Location;
-use cairn_protocol::messages::object_state::OBJECT_STATE_XATTR;
 use cairn_protocol::messages::operation::{Link, OperationKind, OutcomeKind, Rename};
 use cairn_protocol::snapshot::is_read_only;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -222,15 +222,8 @@ impl Directory for ClusterDirectory {
         Ok(self.fs.checksum(inode(file)).await?)
     }
 
-    async fn object_state(&self, file: &Entry) -> Result<Option<Vec<u8>>> {
-        match self
-            .fs
-            .get_xattr(inode(file), OBJECT_STATE_XATTR, false)
-            .await
-        {
-            Err(error) if error.code() == ErrorCode::NotSupported => Ok(None),
-            state => Ok(Some(state?)),
-        }
+    async fn properties(&self, entry: &Entry) -> Result<InodeProperties> {
+        Ok(self.fs.properties(inode(entry)).await?)
     }
 
     async fn is_lost(&self, file: &Entry) -> Result<bool> {
@@ -477,6 +470,15 @@ impl Target for ClusterDirectory {
             self.fs.set_attributes(inode(of), change).await?,
             true,
         ))
+    }
+
+    async fn set_properties(
+        &self,
+        entry: &Entry,
+        values: &InodeProperties,
+        mask: &[Property],
+    ) -> Result<Vec<(Property, cairn_client::Error)>> {
+        Ok(self.fs.set_properties(inode(entry), values, mask).await?)
     }
 
     async fn set_xattr(

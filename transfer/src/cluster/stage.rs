@@ -1,13 +1,14 @@
 //! Writes the contents of a copy in a cluster, and verifies them.
 //!
 //! A staged file has no name, and goes with the session. It has a hidden name if it must outlive
-//! the run, or needs a block size, which only the creation of a named file can set.
+//! the run, or needs a block size at level 16, where only the creation of a named file sets one.
 
 use std::ops::Range;
 use std::slice::from_ref;
 
 use anyhow::{Result, ensure};
 use cairn_client::{Attributes, Error, FileChecksum, IfExists};
+use cairn_protocol::level;
 use futures::TryStreamExt;
 
 use super::{ClusterDirectory, PRIVATE, entry, inode, write_options};
@@ -22,7 +23,11 @@ const HOLDER: u64 = 1;
 
 impl ClusterDirectory {
     pub(super) fn needs_name(&self, staging: &Staging) -> bool {
-        staging.is_resumable || !self.is_default_block_size(staging.block_size)
+        staging.is_resumable || self.needs_lease(staging)
+    }
+
+    fn needs_lease(&self, staging: &Staging) -> bool {
+        self.fs.feature_level() < level::V0_6 && !self.is_default_block_size(staging.block_size)
     }
 
     pub(super) async fn stage_unnamed(
@@ -110,7 +115,7 @@ impl ClusterDirectory {
                 false,
             ));
         }
-        let made = if self.is_default_block_size(staging.block_size) {
+        let made = if !self.needs_lease(staging) {
             fs.create(place, PRIVATE, IfExists::Fail).await?.0
         } else {
             fs.create_leased(&place, &write_options(staging), HOLDER, staging.block_size)

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::metadata::Wanted;
 use super::walk::{Item, Visit};
-use super::{Run, objects};
+use super::{Run, properties};
 use crate::paths::partial_name;
 use crate::pieces::Piece;
 use crate::pieces::SMALL_BYTES;
@@ -180,7 +180,10 @@ async fn copy_small(
     run.report.transfer(size);
     let target = visit.writable().await?;
     if wanted.xattrs.is_empty()
-        && wanted.object.as_ref().is_none_or(|it| it.record.is_empty())
+        && wanted
+            .properties
+            .as_ref()
+            .is_none_or(|it| it.object_record.is_empty())
         && let Some(copy) = target
             .create_small(&item.name, &content, staging, &wanted.change)
             .await?
@@ -290,8 +293,7 @@ async fn stage_large(visit: &Visit, source: &Entry, staging: &Staging) -> Result
 async fn publish(visit: &Visit, item: &Item, staged: Entry, wanted: &mut Wanted) -> Result<Entry> {
     let (target, replaces) = (visit.writable().await?, visit.replaces(item));
     let published = async {
-        objects::carry(visit, wanted, &staged).await?;
-        objects::keep_headers(visit, wanted, &staged).await?;
+        properties::complete(visit, wanted, &staged).await?;
         let inherited = wanted.current_xattrs(visit, &staged).await?;
         let change = wanted.prepare(visit, &staged, &inherited).await?;
         match target

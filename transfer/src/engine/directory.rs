@@ -11,7 +11,7 @@ use rustix::io::Errno;
 
 use super::metadata::Wanted;
 use super::walk::{Item, Visit};
-use super::{Run, objects, spelling};
+use super::{Run, properties, spelling};
 use crate::losses::Loss;
 use crate::observer::Change;
 use crate::report::in_source;
@@ -154,7 +154,7 @@ impl Visit {
                 .await?;
         }
         // This comes last, because any other change makes an implicit directory explicit.
-        if (objects::carry(self, &wanted, own).await? || differs) && !self.is_new {
+        if (properties::carry(self, &mut wanted, own).await? || differs) && !self.is_new {
             run.report.change(Change::Update, &self.path);
         }
         run.report.lose(&self.path, wanted.losses);

@@ -9,7 +9,7 @@ use futures::TryStreamExt;
 use super::base::BasePair;
 use super::metadata::Wanted;
 use super::walk::{Item, Visit};
-use super::{Run, copy, delete, objects, spelling};
+use super::{Run, copy, delete, properties, spelling};
 use crate::losses::Loss;
 use crate::observer::Change;
 use crate::pieces::Piece;
@@ -22,7 +22,8 @@ pub(super) fn needs_no_request(run: &Run, item: &Item) -> bool {
     let (source, Some(existing)) = (&item.source, &item.existing) else {
         return false;
     };
-    if source.is_linked() || existing.is_linked() || existing.is_lost || objects::backfills(run) {
+    if source.is_linked() || existing.is_linked() || existing.is_lost || properties::backfills(run)
+    {
         return false;
     }
     if run.base.is_some() {
@@ -101,7 +102,8 @@ async fn sync_inode(visit: &Visit, item: &Item) -> Result<Option<Entry>> {
         && base.is_untouched(&item.source, existing)
         && run.links.claim(existing, &item.source)
     {
-        if objects::backfills(run) && objects::backfill(visit, &item.source, existing).await? {
+        if properties::backfills(run) && properties::backfill(visit, &item.source, existing).await?
+        {
             run.report.change(Change::Update, &item.path);
         }
         return Ok(Some(existing.clone()));
@@ -138,7 +140,7 @@ async fn update(visit: &Visit, item: &Item, existing: &Entry, wanted: &mut Wante
     if !run.options.is_dry_run && (differs || wanted.corrects_access_time(visit, existing)) {
         wanted.apply(visit, existing, &current).await?;
     }
-    if objects::carry(visit, wanted, existing).await? || differs {
+    if properties::carry(visit, wanted, existing).await? || differs {
         run.report.change(Change::Update, &item.path);
     }
     Ok(())

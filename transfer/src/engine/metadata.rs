@@ -1,12 +1,11 @@
 //! Decides which owner, mode, times, ACLs and extended attributes a copy gets, and sets them.
 
 use anyhow::{Result, anyhow};
-use cairn_client::{AttributeChange, Attributes, ErrorCode, InodeKind};
+use cairn_client::{AttributeChange, Attributes, ErrorCode, InodeKind, InodeProperties};
 use cairn_protocol::acl::{self, Tag};
 use cairn_protocol::messages::backup_job::is_left_out;
-use cairn_protocol::messages::object_state::ObjectState;
 
-use super::objects;
+use super::properties;
 use super::walk::Visit;
 use crate::losses::{Attribute, Loss};
 use crate::owners::{IdKind, Mapping, NAMES_XATTR, Owners};
@@ -33,8 +32,8 @@ pub(super) struct Wanted {
     pub(super) change: AttributeChange,
     pub(super) xattrs: Xattrs,
     pub(super) replication: u32,
-    /// Only a mirror carries it.
-    pub(super) object: Option<ObjectState>,
+    /// Only a mirror compares them. The other copiers read them for a new file that needs them.
+    pub(super) properties: Option<InodeProperties>,
     /// What the copy lacks.
     pub(super) losses: Vec<Loss>,
     /// See [`NAMES_XATTR`].
@@ -52,7 +51,7 @@ impl Wanted {
         };
         xattrs.retain(|name, _| !(visit.run.options.compares_backup && is_left_out(name)));
         let mut wanted = Self {
-            object: objects::of_source(&visit.run, &source).await?,
+            properties: properties::of_source(visit, &source).await?,
             source,
             replication: policy.replication,
             ..Self::default()

@@ -12,14 +12,15 @@
 //! A run keeps no state of its own, so the next one continues where it was interrupted.
 
 pub(crate) mod base;
+pub(crate) mod buckets;
 mod copy;
 mod delete;
 mod directory;
 mod entry;
 mod links;
 mod metadata;
-pub(crate) mod objects;
 mod overwrite;
+mod properties;
 mod spelling;
 mod walk;
 
@@ -30,10 +31,10 @@ use rustix::process::{Resource, getrlimit};
 use tokio::sync::Semaphore;
 
 use self::base::Base;
+use self::buckets::Sides;
 use self::copy::Throttle;
 use self::delete::PendingDeletions;
 use self::links::HardLinks;
-use self::objects::Sides;
 use crate::exclude::Excludes;
 use crate::owners::Owners;
 use crate::policy::{Overwrite, Policy};

@@ -4,14 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Context, Result, ensure};
-use cairn_client::{Caller, ErrorCode, SnapshotInfo};
-use cairn_protocol::level;
+use cairn_client::{Caller, SnapshotInfo};
 
 use super::moves::{Moves, Trees};
 use super::site::{Site, has_objects};
 use crate::cluster::ClusterDirectory;
 use crate::engine::base::{Base, BaseSide};
-use crate::engine::objects::{Side, Sides};
+use crate::engine::buckets::{Side, Sides};
 use crate::engine::{Deletion, Options, Roots, Run};
 use crate::owners::Owners;
 use crate::report::Report;
@@ -163,12 +162,7 @@ impl<'a> Transfer<'a> {
         else {
             return Ok(false);
         };
-        match moves.apply(&target.fs, report).await {
-            Err(error) if error.code() == ErrorCode::QuotaExceeded && !target.has_level(level::V0_4) => target.observer.warn(&format!(
-                "{}: moved directories are made anew, without their quotas and other settings: {error}", target.path
-            )),
-            moved => target.check(moved)?,
-        }
+        target.check(moves.apply(&target.fs, report).await)?;
         Ok(true)
     }
 
@@ -186,8 +180,6 @@ impl<'a> Transfer<'a> {
         let sides = Sides {
             source: side(source),
             target: side(target),
-            carries_objects: has_objects(self.snapshot)
-                || (self.is_rollback() && target.has_level(level::V0_4)),
             ignores_policies: false,
             backfills: self.backfills(),
             default_block_size: source.fs.settings().chunk_size,

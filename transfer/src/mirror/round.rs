@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use cairn_client::{Mirror, MirrorState, SnapshotInfo};
-use cairn_protocol::level;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
@@ -80,16 +79,6 @@ impl Mirroring {
         {
             return taken_over(target);
         }
-        let older = [source, target]
-            .into_iter()
-            .find(|it| !it.has_level(level::V0_4));
-        if let Some(older) = older.filter(|_| self.takeover.is_none())
-            && source.seems_to_hold_objects().await
-        {
-            target.observer.warn(&format!(
-        "the cluster of {} is below feature level {}, so the copy lacks S3's user metadata, ETags, checksums, implicit directories, bucket policies and CORS rules", older.path, level::V0_4
-    ));
-        }
         let session = target.writer_session().await?;
         self.takeover = Some([record.writer, session]);
         (record.writer, record.peer) = (session, source.path.to_string());
@@ -109,7 +98,6 @@ impl Mirroring {
             record,
             snapshots,
             options: self.options,
-            carries_objects: older.is_none(),
         };
         let result = plan.execute().await;
         if result.is_err()
@@ -171,7 +159,6 @@ struct Plan<'a> {
     /// The mirror's snapshots of the source and of the target, oldest first.
     snapshots: [Vec<SnapshotInfo>; 2],
     options: RoundOptions,
-    carries_objects: bool,
 }
 
 impl Plan<'_> {
@@ -189,12 +176,7 @@ impl Plan<'_> {
             .delete_snapshots(at_source.iter().filter(|it| Some(&it.name) != base_name))
             .await?;
         let time_ms = source.now_ms().await?;
-        let suffix = if self.carries_objects {
-            WITH_OBJECTS
-        } else {
-            ""
-        };
-        let name = snapshot_name(&self.record, time_ms) + suffix;
+        let name = snapshot_name(&self.record, time_ms) + WITH_OBJECTS;
         source.take_snapshot(&name).await?;
         let taken = source.snapshots(&self.record).await?;
         let snapshot = taken.iter().find(|it| it.name == name.as_bytes());

@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 
 use anyhow::Result;
 use cairn_client::{ErrorCode, InodeId, counted};
-use cairn_protocol::level;
 use cairn_protocol::messages::expiry::{ExpiryAction, ExpiryPolicy, ExpiryStatus};
 
 use super::site::Site;
@@ -17,9 +16,6 @@ use crate::text::escape;
 
 /// Copies the source's policies, and holds those of the target that differ from them.
 pub(super) async fn carry(source: &Site, target: &Site) -> Result<()> {
-    if !source.has_level(level::V0_5) || !target.has_level(level::V0_5) {
-        return Ok(());
-    }
     let (mut wanted, present) = (policies_below(source).await?, policies_below(target).await?);
     for (key, old) in &present {
         let new = wanted.entry(key.clone()).or_insert_with(|| disabled(old));
@@ -65,8 +61,6 @@ pub(super) async fn shield(site: &Site) -> Result<String> {
     let count = counted(policies.len() as u64, "directory", "directories");
     if policies.is_empty() {
         return Ok(String::new());
-    } else if !site.has_level(level::V0_5) {
-        return Ok(" Expiry rules apply to it, and those of the source were not copied, which needs feature level 16: see `dfs expire ls`.".to_owned());
     }
     for (key, policy) in policies.into_iter().filter(|it| !it.1.is_held) {
         hold(site, &key, policy).await?;
@@ -81,7 +75,7 @@ async fn hold(site: &Site, key: &[u8], mut policy: ExpiryPolicy) -> Result<()> {
     let path = [top(site).await?, key.to_vec()].concat();
     let set = async {
         // A link at this path could lead the superuser's rule to any directory of the cluster.
-        if fs.real_path(&path).await? != path {
+        if site.fs.real_path(&path).await? != path {
             return Ok(());
         }
         (policy.path, policy.is_held) = (path.clone(), true);
@@ -118,15 +112,12 @@ fn warn(site: &Site, key: &[u8], text: &str) {
 
 /// The path of a side without symbolic links; empty for the root.
 async fn top(site: &Site) -> Result<Vec<u8>> {
-    let path = site.check(site.fs.internal().real_path(&site.path.path).await)?;
+    let path = site.check(site.fs.real_path(&site.path.path).await)?;
     Ok(if path == b"/" { Vec::new() } else { path })
 }
 
 async fn list(site: &Site) -> Result<Vec<ExpiryStatus>> {
-    match site.has_level(level::V0_4) {
-        true => site.check(site.fs.internal().list_expiry(0..=u64::MAX).await),
-        false => Ok(Vec::new()),
-    }
+    site.check(site.fs.internal().list_expiry(0..=u64::MAX).await)
 }
 
 /// The policies at and below a side's directory, by the rest of their paths.

@@ -4,8 +4,6 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, anyhow, ensure};
 use cairn_client::{ErrorCode, FileSystem, InodeId, InodeKind, Mirror, SnapshotInfo};
-use cairn_protocol::messages::common::Location;
-use cairn_protocol::messages::object::ListTree;
 use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
@@ -20,7 +18,6 @@ use crate::text::{about, escape};
 const UPDATE_ATTEMPTS: u32 = 8;
 /// Ends the name of a snapshot whose round has carried the state of S3 objects.
 pub(super) const WITH_OBJECTS: &str = "-v2";
-const SAMPLED_KEYS: u32 = 2000;
 const TIME_FORMAT: &str = "%Y%m%dT%H%M%S%.3fZ";
 
 /// A failure that only the operator can end, so that trying again is of no use.
@@ -86,24 +83,9 @@ impl Site {
         at(&self.path, result)
     }
 
-    pub(super) fn has_level(&self, level: u32) -> bool {
-        self.fs.feature_level() >= level
-    }
-
     pub(super) async fn damage(&self) -> Result<Damage> {
         let found = Damage::find(&self.fs, self.directory).await;
         found.with_context(|| format!("{}: look for lost files", self.path))
-    }
-
-    /// Whether one of its first files was written through S3.
-    pub(super) async fn seems_to_hold_objects(&self) -> bool {
-        let first = ListTree {
-            bucket: Location::inode(self.directory),
-            limit: SAMPLED_KEYS,
-            ..ListTree::default()
-        };
-        let entries = self.fs.list_tree(first).await.unwrap_or_default();
-        entries.iter().any(|it| !it.record.is_empty())
     }
 
     /// Refuses to go on with a directory that is no longer the one that the operator named.

@@ -151,7 +151,7 @@ pub async fn promote(site: Site, is_forced: bool) -> Result<String> {
         write!(text, " In this copy, {damage}.")?;
     }
     if !has_objects(last) {
-        text.push_str(" The last round carried no S3 metadata, which needs feature level 15.");
+        text.push_str(" The last round carried no S3 metadata.");
     }
     text.push_str(&super::rules::shield(&site).await?);
     (record.data_time_ms, record.promoted_ms) = (time_ms, site.now_ms().await?);

@@ -206,6 +206,7 @@ impl Service for Datanode {
         Ok(Reply::new(&InstructReply {
             results: results.collect(),
             boot_nonce: self.boot_nonce(),
+            ..InstructReply::default()
         }))
     }
 

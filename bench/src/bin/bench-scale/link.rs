@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_protocol::ErrorCode;
-use cairn_protocol::method::AnyMethod;
+use cairn_protocol::Method;
 use cairn_protocol::rpc::{ConnectionOptions, Hello, Peers, Reply, RpcError};
 use prost::Message;
 use tokio::time::sleep;
@@ -46,27 +46,19 @@ impl Link {
     /// Sends a request once, and turns to another namenode if this one is down or does not lead.
     pub async fn try_call(
         &self,
-        method: impl Into<AnyMethod> + Copy,
+        method: Method,
         request: &impl Message,
     ) -> Result<Reply, RpcError> {
         let target = self.target();
         let address = &self.namenodes[target];
-        let call = self.peers.call(
-            address,
-            method.into().number(),
-            request,
-            Bytes::new(),
-            self.timeout,
-        );
+        let call = self
+            .peers
+            .call(address, method.into(), request, Bytes::new(), self.timeout);
         call.await.inspect_err(|error| self.redirect(target, error))
     }
 
     /// Retries without limit; the scenario's timeout bounds it.
-    pub async fn call(
-        &self,
-        method: impl Into<AnyMethod> + Copy,
-        request: &impl Message,
-    ) -> Result<Reply, RpcError> {
+    pub async fn call(&self, method: Method, request: &impl Message) -> Result<Reply, RpcError> {
         loop {
             match self.try_call(method, request).await {
                 Err(error) if error.code().is_retryable() => sleep(self.retry_pause).await,

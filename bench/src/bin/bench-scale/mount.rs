@@ -5,10 +5,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use cairn_protocol::Method;
-use cairn_protocol::extension::Extended;
 use cairn_protocol::messages::caching::{
     InodeGroup, RecallsReply, RecallsRequest, ShareReply, ShareRequest, SubscribeReply,
-    SubscribeRequest, SubscribeRequestExtension,
+    SubscribeRequest,
 };
 use cairn_protocol::messages::feed::{ChangesReply, ChangesRequest};
 use cairn_protocol::messages::operation::{OperationKind, Share};
@@ -127,24 +126,23 @@ impl Mount {
                 .directories
                 .iter()
                 .map(|it| InodeGroup::of(*it, after_index));
-            let request = SubscribeRequest {
+            let mut request = SubscribeRequest {
                 after_index,
+                with_attributes: true,
                 without_session: self.session.id,
                 add: groups.collect(),
                 ..SubscribeRequest::default()
             };
-            let mut request = Extended::new(request, SubscribeRequestExtension::default());
-            request.extension.with_attributes = true;
             loop {
                 let reply: SubscribeReply =
                     link.call(Method::Subscribe, &request).await?.decode()?;
                 if reply.subscription == 0 || reply.changes.lost {
                     break;
                 }
-                request.base.subscription = reply.subscription;
-                request.base.after_index = reply.changes.upto_index;
-                request.base.wait_ms = CHANGES_WAIT_MS;
-                request.base.add.clear();
+                request.subscription = reply.subscription;
+                request.after_index = reply.changes.upto_index;
+                request.wait_ms = CHANGES_WAIT_MS;
+                request.add.clear();
             }
             sleep(RETRY_PAUSE).await;
         }

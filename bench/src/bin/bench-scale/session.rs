@@ -96,7 +96,13 @@ async fn keep_alive(link: Arc<Link>, session: u64, interval: Duration) {
     // Sessions that open together must not renew together.
     sleep(interval.mul_f64(rand::random())).await;
     while link
-        .call(Method::KeepAlive, &KeepAliveRequest { session })
+        .call(
+            Method::KeepAlive,
+            &KeepAliveRequest {
+                session,
+                ..KeepAliveRequest::default()
+            },
+        )
         .await
         .is_ok()
     {

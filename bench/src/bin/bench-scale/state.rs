@@ -68,11 +68,12 @@ impl InitialState<'_> {
         for outcome in apply_batch(txn, &batch, index)? {
             ensure!(outcome.code == 0, "found the cluster: {}", outcome.message);
         }
-        let mut background = BackgroundSettings::default();
-        background.copies_per_datanode = Some(self.options.copies);
-        // The duration of a fake copy stands in for the bandwidth limit.
-        background.bandwidth = Some(8192 * CHUNK_BYTES);
-        background.repair_delay_max_ms = Some(0);
+        let background = BackgroundSettings {
+            copies_per_datanode: Some(self.options.copies),
+            // The duration of a fake copy stands in for the bandwidth limit.
+            bandwidth: Some(8192 * CHUNK_BYTES),
+            repair_delay_max_ms: Some(0),
+        };
         let cluster = txn.cluster_mut();
         cluster.background = self.options.has_scheduler().then_some(background);
         cluster.feature_level = self.options.level;

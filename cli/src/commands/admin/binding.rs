@@ -2,10 +2,10 @@
 
 use std::io::Write;
 
+use cairn_protocol::Method;
 use cairn_protocol::messages::binding::{
     BoundIdentity, ListBindingsReply, ListBindingsRequest, SetBindingReply, SetBindingRequest,
 };
-use cairn_protocol::method::MethodExtension;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
@@ -70,7 +70,7 @@ impl BindingCommand {
         } = session
             .fs
             .internal()
-            .call(MethodExtension::SetBinding, &request)
+            .call(Method::SetBinding, &request)
             .await?;
         let all = Vec::from_iter(identities.iter().map(ToString::to_string)).join(" and to ");
         let state = if all.is_empty() {
@@ -93,7 +93,7 @@ async fn list(session: &mut Session, json: bool) -> anyhow::Result<()> {
         let page: ListBindingsReply = session
             .fs
             .internal()
-            .call(MethodExtension::ListBindings, &request)
+            .call(Method::ListBindings, &request)
             .await?;
         if page.bindings.is_empty() {
             break;

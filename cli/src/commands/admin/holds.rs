@@ -2,7 +2,6 @@
 
 use std::io::{self, IsTerminal, Write};
 
-use cairn_client::{ErrorCode, StorageStatus};
 use cairn_protocol::messages::admin::StatusReply;
 use clap::Args;
 
@@ -25,10 +24,7 @@ impl Holds {
             last_backup_ms,
             ..
         } = session.fs.status_summary().await?;
-        let storage = match session.fs.background_status().await {
-            Err(error) if error.code() == ErrorCode::NotSupported => StorageStatus::default(),
-            status => status?.storage,
-        };
+        let storage = session.fs.background_status().await?.storage;
         let newest = storage.newest_backup;
         let expired = newest.filter(|newest| holds.iter().all(|it| it.backup != newest.backup));
         for backup in &self.release {

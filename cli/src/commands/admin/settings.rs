@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::time::Duration;
 
-use cairn_client::{BackgroundSettings, ErrorCode, FileSystem};
+use cairn_client::{BackgroundSettings, FileSystem};
 use cairn_daemon::config::{ByteSize, duration};
 use cairn_protocol::messages::common::ClusterSettings;
 use cairn_protocol::messages::maintenance::SettingsChange;
@@ -45,7 +45,7 @@ impl Settings {
         }
         let (settings, background) = apply(&session.fs, change, background).await?;
         if !self.json {
-            let background = background.map(background_as_toml).unwrap_or_default();
+            let background = background_as_toml(background);
             return Ok(write!(session.out, "{}{background}", as_toml(&settings))?);
         }
         let object = json!({
@@ -58,34 +58,29 @@ impl Settings {
             "datanode_sync_interval_ms": settings.datanode_sync_interval_ms,
             "trash_retention_ms": settings.trash_retention_ms,
             "protected_hardlinks": settings.protected_hardlinks,
-            "background_bandwidth": background.map(|it| it.bandwidth()),
-            "copies_per_datanode": background.map(|it| it.copies_per_datanode()),
-            "repair_delay_max_ms": background.map(|it| it.repair_delay_max_ms()),
+            "background_bandwidth": background.bandwidth(),
+            "copies_per_datanode": background.copies_per_datanode(),
+            "repair_delay_max_ms": background.repair_delay_max_ms(),
         });
         Ok(print_json(&mut session.out, &object)?)
     }
 }
 
-/// Makes the changes, if there are any, and returns all settings that the leader's software has.
+/// Makes the changes, if there are any, and returns all settings.
 async fn apply(
     fs: &FileSystem,
     change: SettingsChange,
     background: BackgroundSettings,
-) -> cairn_client::Result<(ClusterSettings, Option<BackgroundSettings>)> {
+) -> cairn_client::Result<(ClusterSettings, BackgroundSettings)> {
     if background != BackgroundSettings::default() {
-        let (settings, background) = fs.set_all_settings(change, background).await?;
-        return Ok((settings, Some(background)));
+        return fs.set_all_settings(change, background).await;
     }
-    let background = match fs.background_status().await {
-        Err(error) if error.code() == ErrorCode::NotSupported => None,
-        status => Some(status?.settings),
-    };
+    let background = fs.background_status().await?.settings;
     if change != SettingsChange::default() {
         return Ok((fs.set_settings(change).await?, background));
     }
-    // A leader of level 1 does not put them into the status.
     let settings = fs.status_summary().await?.settings;
-    Ok((settings.unwrap_or_else(|| fs.settings()), background))
+    Ok((settings.unwrap_or_default(), background))
 }
 
 /// Accepts `key=value`, and a line of [`as_toml`].

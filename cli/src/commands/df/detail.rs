@@ -18,8 +18,7 @@ pub(super) async fn print(
     let status = fs.status_summary().await?;
     let stored = fs.space_breakdown(&status).await?;
     let reserve = fs
-        .internal()
-        .space()
+        .space_report()
         .await?
         .reserved_bytes
         .min(space.available_bytes);

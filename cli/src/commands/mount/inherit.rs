@@ -16,26 +16,11 @@ use crate::session::complain;
 impl Mount {
     /// Adds the settings of the previous process that this command does not name.
     pub(super) fn inherit(&mut self, global: &mut Global, previous: &[u8]) {
-        let Some((mut before, mut mount, mut options)) = decode(previous) else {
+        let Some((before, mount, mut options)) = decode(previous) else {
             return complain(
                 "note: cannot read the options of the previous process, so only those of this command apply; repeat any that the mount needs, such as wsync",
             );
         };
-        // Only version 0.3.0 passes relative paths, and its working directory is unknown.
-        for path in [
-            &mut before.ca,
-            &mut before.token_file,
-            &mut before.certificate,
-            &mut before.key,
-            &mut mount.log,
-            &mut options.log,
-            &mut options.token_file,
-            &mut options.cache_dir,
-        ] {
-            if let Some(path) = path.take_if(|it| it.is_relative()) {
-                complain(format!("note: the relative path {path:?} is not inherited"));
-            }
-        }
         options
             .cache_disk_bytes
             .take_if(|_| options.cache_dir.is_none());

@@ -46,7 +46,7 @@ impl Mount {
             top.kind() == InodeKind::Directory && ![0, DIRECTORY_SLOT].contains(&slot(top.inode)),
             "{path} is no directory in a snapshot: write snapshot=/DIR/.snapshot/NAME"
         );
-        // This fails for any user but the superuser, and on a namenode that is too old.
+        // This fails for any user but the superuser.
         fs.internal().hidden_states(&[top.inode]).await?;
         let log = background::log(self.log.as_deref().or(options.log.as_deref()))?;
         let (served, runtime) = (

@@ -87,7 +87,7 @@ impl Restore {
                 fs.preview_snapshot_restore(source, &target, options)
                     .await?
             }
-            false => fs.restore_snapshot_logged(source, &target, options).await?,
+            false => fs.restore_snapshot(source, &target, options).await?,
         };
         log.failures.iter().for_each(|error| session.report(error));
         Ok(self.print(&mut session.out, &log)?)

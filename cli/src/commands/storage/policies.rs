@@ -126,10 +126,6 @@ pub(super) async fn dry_run(
 async fn measure(fs: &FileSystem, path: &[u8], layout: Layout) -> anyhow::Result<[u64; 3]> {
     let [mut now, mut written, mut freed] = [0; 3];
     for part in fs.storage_usage(path).await? {
-        anyhow::ensure!(
-            part.stored_bytes >= part.bytes,
-            "--dry-run needs a leader of version 0.4.0 or later"
-        );
         now += part.stored_bytes;
         if !layout.admits(part.layout) {
             freed += part.stored_bytes;

@@ -12,9 +12,6 @@ use globset::GlobMatcher;
 use crate::paths::{base_name, join, parent};
 use crate::session::Session;
 
-/// Most symbolic links that are followed in one path.
-const LINKS_MAX: usize = 40;
-
 /// One meaning of a typed path.
 #[derive(Clone)]
 pub(super) struct Scope {
@@ -132,35 +129,13 @@ pub(super) async fn resolve_parent(session: &Session, path: &[u8]) -> Vec<u8> {
 
 /// Follows the symbolic links that exist in a path. Neither the path nor their targets need exist.
 async fn resolve(session: &Session, path: &[u8]) -> Vec<u8> {
-    let names = |path: &[u8]| Vec::from_iter(path.rsplit(|&byte| byte == b'/').map(<[u8]>::to_vec));
-    let (mut resolved, mut rest, mut links) = (b"/".to_vec(), names(path), 0);
-    while let Some(name) = rest.pop() {
-        let next = match name.as_slice() {
-            b"" | b"." => continue,
-            b".." => parent(&resolved),
-            _ => join(&resolved, &name),
-        };
-        let mut target = session
-            .fs
-            .stat_link(&next)
-            .await
-            .unwrap_or_default()
-            .symlink_target;
-        if target.is_empty() || links == LINKS_MAX {
-            resolved = next;
-            continue;
-        }
-        links += 1;
-        if target.starts_with(b"/") {
-            resolved = b"/".to_vec();
-            // A link that was made on a mount may spell out the mount point.
-            target = through_mount(session, OsStr::from_bytes(&target))
-                .await
-                .unwrap_or(target);
-        }
-        rest.extend(names(&target));
-    }
-    resolved
+    // A link that was made on a mount may spell out the mount point.
+    let translate = |target: Vec<u8>| async move {
+        let inside = through_mount(session, OsStr::from_bytes(&target)).await;
+        inside.unwrap_or(target)
+    };
+    let real = session.fs.follow_links(path, |_| true, translate).await;
+    real.unwrap_or_else(|_| path.to_vec())
 }
 
 /// The path of the newest entry with the same name elsewhere: its directory may have been renamed.

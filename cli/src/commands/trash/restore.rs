@@ -43,10 +43,12 @@ impl Restore {
             Some(typed) => Some(destination(session, typed).await?),
             None => None,
         };
-        let mut options = TrashRestoreOptions::default();
-        options.filter = self.conditions.filter(session).await?;
-        options.to = to.clone().map(Place::from);
-        options.dry_run = self.dry_run;
+        let options = TrashRestoreOptions {
+            filter: self.conditions.filter(session).await?,
+            to: to.clone().map(Place::from),
+            dry_run: self.dry_run,
+            ..TrashRestoreOptions::default()
+        };
         let (scope, report) = self.restore(session, options).await?;
         let verb = if self.dry_run {
             "would restore"
@@ -82,7 +84,7 @@ impl Restore {
                 true => Some(Arc::new(move |path: &[u8]| test.contains(path))),
                 false => None,
             };
-            let error = match session.fs.restore_trash_with(&scope.path, &options).await {
+            let error = match session.fs.restore_trash(&scope.path, &options).await {
                 Ok(report) => return Ok((scope, report)),
                 Err(error) => error,
             };

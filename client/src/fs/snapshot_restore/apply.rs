@@ -15,7 +15,7 @@ use cairn_protocol::messages::trash::{DeletionKind, DeletionOrigin};
 use futures::future::join_all;
 
 use super::SnapshotRestoreAction::{Deleted, Kept};
-use super::attributes::copy_attributes;
+use super::attributes::{copy_attributes, copy_properties};
 use super::plan::{File, Name, Restore, Step};
 use super::{FILES_AT_ONCE, found, refusal};
 use crate::error::{Error, Result, Subject};
@@ -120,8 +120,11 @@ impl Restore<'_> {
                 continue;
             }
             let made = self.log.check(&name.path, made)?;
-            if made.is_some() {
+            if let Some(made) = &made {
                 self.log.add(&name.path, name.action());
+                if let Some(source) = &directory.source {
+                    self.begin_directory(source, made.inode.into()).await?;
+                }
             }
             self.directories[index].is_skipped = made.is_none();
             self.directories[index].live = made;
@@ -147,7 +150,7 @@ impl Restore<'_> {
             self.commit(part.to_vec()).await?;
         }
         for file in &mut step.files {
-            if let Some(staged) = &mut file.staged {
+            if let Some(staged) = &file.staged {
                 staged.mark_linked();
             } else if let (None, Some(place)) = (&file.intact, self.place(&file.names[0])) {
                 let copy = self.fs.stat_link(place).await?;
@@ -178,14 +181,14 @@ impl Restore<'_> {
             replace: true,
         };
         let staged = match self.fs.stage_copy(&file.source, place, options).await {
-            // Before level 9 a copy needs room beside the file that it replaces. Postponing it would
-            // delete files for a copy that does not exist.
+            // Postponing it would delete files for a copy that does not exist.
             Err(error) if error.code() == ErrorCode::QuotaExceeded => {
-                let message = "the space quota has no room for a copy; raise the quota, or the feature level to 9";
+                let message = "the space quota has no room for a copy; raise the quota";
                 return Err(refusal(&name.path, ErrorCode::NoSpace, message));
             }
             staged => staged?,
         };
+        file.refusals = copy_properties(self.fs, &file.source, staged.inode()).await?;
         copy_attributes(self.fs, &self.caller, &file.source, staged.attributes()).await?;
         file.staged = Some(staged);
         Ok(())

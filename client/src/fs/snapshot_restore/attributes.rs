@@ -1,4 +1,4 @@
-//! Compares and restores attributes and directory settings.
+//! Compares and restores attributes and properties.
 //!
 //! Both use the same list of differences, so a second restore finds nothing to do. An owner or group
 //! that the caller may not set is no difference.
@@ -9,15 +9,15 @@ use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::{Attributes, Caller, InodeKind, Location};
 use cairn_protocol::messages::operation::{OperationKind, RemoveXattr, SetXattr};
-use cairn_protocol::messages::quota::{LimitChange, Quota, SetQuota};
-use cairn_protocol::messages::trash::SetTrashExempt;
+use cairn_protocol::messages::properties::{Copier, InodeProperties, Property};
+use cairn_protocol::messages::quota::Quota;
 use cairn_protocol::snapshot::live_inode;
 
 use super::SnapshotRestoreAction::Updated;
 use super::plan::{Directory, Restore};
 use super::{is_directory, refusal};
 use crate::attribute_change::AttributeChange;
-use crate::error::{Result, Subject};
+use crate::error::{Error, Result, Subject};
 use crate::fs::FileSystem;
 
 const SET_IDS: u32 = 0o6000;
@@ -38,7 +38,44 @@ pub(super) async fn is_restored(
         || (source.mtime_ns == live.mtime_ns
             && [source.uid, caller.uid].contains(&live.uid)
             && difference(caller, source, live, true) == AttributeChange::default()
-            && fs.have_same_content(source, live).await?))
+            && fs.have_same_content(source, live).await?
+            && (source.kind() != InodeKind::File
+                || fs
+                    .have_same_properties(source.inode.into(), live.inode.into())
+                    .await?)))
+}
+
+/// Sets the properties in `mask`, and returns a refusal for each that the cluster does not accept.
+async fn set_properties(
+    fs: &FileSystem,
+    inode: InodeId,
+    wanted: &InodeProperties,
+    mask: &[Property],
+) -> Result<Vec<Error>> {
+    let describe = |(property, error): (Property, Error)| {
+        let message = format!("its {} is not restored: {}", property.name(), error.cause());
+        refusal(b"", error.code(), &message)
+    };
+    let refused = fs.set_properties(inode, wanted, mask).await?;
+    Ok(refused.into_iter().map(describe).collect())
+}
+
+/// Gives a new copy of a file the properties of its source, and returns the refusals.
+pub(super) async fn copy_properties(
+    fs: &FileSystem,
+    source: &Attributes,
+    copy: InodeId,
+) -> Result<Vec<Error>> {
+    let wanted = fs.properties(source.inode.into()).await?;
+    let plain = InodeProperties {
+        replication: wanted.replication,
+        ..InodeProperties::default()
+    };
+    if wanted.differences(&plain).is_empty() {
+        return Ok(Vec::new());
+    }
+    let mask = Copier::SnapshotRestore.mask(&wanted, &fs.properties(copy).await?);
+    set_properties(fs, copy, &wanted, &mask).await
 }
 
 fn difference(
@@ -159,10 +196,10 @@ impl Restore<'_> {
                 continue;
             };
             let with_times = !directory.is_touched && !with_extras.contains(&index);
-            let changes = self.directory_changes(source, live, with_times).await;
-            if changes.is_ok() || !directory.is_skipped {
-                let changes = self.log.check(&directory.name.path, changes)?;
-                self.directories[index].is_outdated = changes.is_some_and(|it| !it.is_empty());
+            let is_outdated = self.is_outdated(source, live, with_times).await;
+            if is_outdated.is_ok() || !directory.is_skipped {
+                let is_outdated = self.log.check(&directory.name.path, is_outdated)?;
+                self.directories[index].is_outdated = is_outdated == Some(true);
             }
         }
         Ok(())
@@ -179,69 +216,94 @@ impl Restore<'_> {
                 let finished = self
                     .finish_directory(source, InodeId(live.inode), !with_extras.contains(&index))
                     .await;
-                if self.log.check(&directory.name.path, finished)?.is_some()
-                    && directory.is_outdated
-                {
-                    self.log.add(&directory.name.path, Updated);
+                let path = &directory.name.path;
+                if let Some(refusals) = self.log.check(path, finished)? {
+                    if refusals.is_empty() && directory.is_outdated {
+                        self.log.add(path, Updated);
+                    }
+                    self.log.add_failures(path, refusals);
                 }
             }
         }
         Ok(())
     }
 
+    /// Returns the refusals of single properties.
     async fn finish_directory(
         &self,
         source: &Attributes,
         id: InodeId,
         with_times: bool,
-    ) -> Result<()> {
-        let live = self.fs.stat_link(id).await?;
-        let mut changes = self.directory_changes(source, &live, with_times).await?;
-        let unrecorded = changes.pop_if(
-            |it| matches!(it, OperationKind::SetQuota(set) if set.names.or(set.space).is_none()),
-        );
-        run(self.fs, &live, changes).await?;
-        if unrecorded.is_some() {
+    ) -> Result<Vec<Error>> {
+        let (fs, live) = (self.fs, self.fs.stat_link(id).await?);
+        if is_same_version(source, &live) {
+            return Ok(Vec::new());
+        }
+        // Read first, because the restored mode may forbid it.
+        let (wanted, mut mask) = self.outdated_properties(source, &live).await?;
+        let changes = attribute_changes(fs, &self.caller, source, &live, with_times).await?;
+        if wanted.is_implicit && !changes.is_empty() && !mask.contains(&Property::Implicit) {
+            // Such changes make a directory explicit.
+            mask.push(Property::Implicit);
+        }
+        run(fs, &live, changes).await?;
+        let is_unrecorded =
+            wanted.quota == Some(Quota::default()) && mask.contains(&Property::Quota);
+        mask.retain(|&it| it != Property::Quota || !is_unrecorded);
+        let mut refusals = set_properties(fs, id, &wanted, &mask).await?;
+        if is_unrecorded {
             let message = "it had a quota whose limits the snapshot did not record; set them again with `dfs quota set`";
-            return Err(refusal(b"", ErrorCode::NotSupported, message));
+            refusals.push(refusal(b"", ErrorCode::NotSupported, message));
+        }
+        Ok(refusals)
+    }
+
+    /// Sets the policy before the files arrive, which would otherwise be converted. The end of the
+    /// restore tries again after a refusal, and reports it.
+    pub(super) async fn begin_directory(&self, source: &Attributes, made: InodeId) -> Result<()> {
+        let wanted = match self.fs.properties(source.inode.into()).await {
+            Err(Error::Refused { .. }) => return Ok(()),
+            wanted => wanted?,
+        };
+        if wanted.storage_policy.is_some() {
+            set_properties(self.fs, made, &wanted, &[Property::StoragePolicy]).await?;
         }
         Ok(())
     }
 
-    async fn directory_changes(
+    async fn is_outdated(
         &self,
         source: &Attributes,
         live: &Attributes,
         with_times: bool,
-    ) -> Result<Vec<OperationKind>> {
+    ) -> Result<bool> {
         if is_same_version(source, live) {
-            return Ok(Vec::new());
+            return Ok(false);
         }
-        let (fs, id) = (self.fs, InodeId(live.inode));
-        let mut changes = attribute_changes(fs, &self.caller, source, live, with_times).await?;
-        let wanted = fs.directory_settings(InodeId(source.inode)).await?;
-        let Some((wanted, present)) = wanted.zip(fs.directory_settings(id).await?) else {
-            return Ok(changes);
-        };
-        if wanted.is_trash_exempt != present.is_trash_exempt {
-            changes.push(OperationKind::SetTrashExempt(SetTrashExempt {
-                location: Location::inode(id),
-                exempt: wanted.is_trash_exempt,
-            }));
-        }
-        // A quota that was lost with its directory returns. One that the superuser changed stays so.
-        if let Some(Quota { names, space }) = wanted.quota
-            && present.quota.is_none()
-            && live.inode != live_inode(source.inode)
-            && (self.is_in_place || self.caller.uid == 0)
-        {
-            let set = |limit: Option<u64>| limit.is_some().then_some(LimitChange { limit });
-            changes.push(OperationKind::SetQuota(SetQuota {
-                location: Location::inode(id),
-                names: set(names),
-                space: set(space),
-            }));
-        }
-        Ok(changes)
+        let changes = attribute_changes(self.fs, &self.caller, source, live, with_times).await?;
+        Ok(!changes.is_empty() || !self.outdated_properties(source, live).await?.1.is_empty())
+    }
+
+    /// The properties of a directory in the snapshot, and those of them that `live` is to get.
+    async fn outdated_properties(
+        &self,
+        source: &Attributes,
+        live: &Attributes,
+    ) -> Result<(InodeProperties, Vec<Property>)> {
+        let wanted = self.fs.properties(source.inode.into()).await?;
+        let present = self.fs.properties(live.inode.into()).await?;
+        // A quota or a policy that was lost with its directory returns. One that was changed stays so.
+        let is_lost = live.inode != live_inode(source.inode);
+        let mut mask = Copier::SnapshotRestore.mask(&wanted, &present);
+        mask.retain(|property| match property {
+            Property::Quota => {
+                is_lost && present.quota.is_none() && (self.is_in_place || self.caller.uid == 0)
+            }
+            Property::StoragePolicy => is_lost && present.storage_policy.is_none(),
+            // The attributes include it.
+            Property::Replication => false,
+            _ => true,
+        });
+        Ok((wanted, mask))
     }
 }

@@ -86,6 +86,8 @@ pub(super) struct File {
     pub names: Vec<Name>,
     /// A live inode that equals it, so that only links are missing.
     pub intact: Option<Attributes>,
+    /// Why the staged copy lacks some properties.
+    pub refusals: Vec<Error>,
     pub staged: Option<StagedCopy>,
 }
 
@@ -113,6 +115,11 @@ impl Step {
                 log.add(&name.path, Created);
             } else {
                 log.add(&name.path, name.action());
+            }
+        }
+        for file in &self.files {
+            if let Some(name) = file.names.first() {
+                log.add_failures(&name.path, file.refusals.clone());
             }
         }
         self.journals
@@ -263,6 +270,7 @@ impl<'a> Restore<'a> {
                 source,
                 names: Vec::new(),
                 intact: None,
+                refusals: Vec::new(),
                 staged: None,
             });
             file.names.push(name);

@@ -93,12 +93,7 @@ impl Restore<'_> {
             let limits = self.fs.limits(id).await?;
             return Ok([limits.tightest_names, limits.tightest_space]);
         }
-        if self
-            .fs
-            .directory_settings(id)
-            .await?
-            .is_some_and(|it| it.quota.is_none())
-        {
+        if self.fs.properties(id).await?.quota.is_none() {
             return Ok([None; 2]);
         }
         let usage = self.fs.usage(id, false).await?.unwrap_or_default();

@@ -123,7 +123,3 @@ pub(super) fn depth(path: &[u8]) -> usize {
         .filter(|name| !name.is_empty())
         .count()
 }
-
-pub(super) fn name(path: &[u8]) -> &[u8] {
-    path.rsplit(|&byte| byte == b'/').next().unwrap_or_default()
-}

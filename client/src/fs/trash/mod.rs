@@ -20,7 +20,7 @@ use super::FileSystem;
 use crate::error::Result;
 use crate::path::Place;
 use history::depth;
-pub use restore::{RestoreReport, TrashRestoreOptions, TrashRestoreReport};
+pub use restore::{TrashRestoreOptions, TrashRestoreReport};
 pub use selection::TrashFilter;
 
 /// Between two requests while a removed tree is being swept.
@@ -28,7 +28,7 @@ const SWEEP_POLL: Duration = Duration::from_millis(100);
 
 impl FileSystem {
     /// The same file system, whose `unlink`, `rmdir`, `remove_tree`, `rename` and `link_with` delete
-    /// for good. It works at every feature level.
+    /// for good.
     pub fn skipping_trash(&self) -> Self {
         let mut fs = self.clone();
         fs.context.mutation_options().skips_trash = true;
@@ -75,20 +75,12 @@ impl FileSystem {
         text: &str,
         cursor: u64,
     ) -> Result<TrashPage> {
-        let name = text.to_lowercase();
         let request = ListTrashRequest {
             cursor,
-            name: name.clone(),
+            name: text.to_lowercase(),
             ..ListTrashRequest::default()
         };
-        let mut page: TrashPage = self.request_trash(path.as_ref(), request).await?;
-        // A namenode of version 0.2.0 does not search.
-        page.entries.retain(|it| {
-            String::from_utf8_lossy(history::name(&it.path))
-                .to_lowercase()
-                .contains(&name)
-        });
-        Ok(page)
+        self.request_trash(path.as_ref(), request).await
     }
 
     async fn request_trash<R: prost::Message + Default>(

@@ -10,27 +10,18 @@ use cairn_protocol::{ErrorCode, Failure};
 use futures::future::join_all;
 
 use super::FileSystem;
-use super::history::{History, Record, depth, name};
+use super::history::{History, Record, depth};
 use super::selection::{PathTest, Request, Selection, TrashFilter, deleted_with, select};
 use crate::error::{Error, Result, Subject};
 use crate::fs::snapshot_restore::sqlite::JOURNAL_SUFFIXES;
 use crate::path::Place;
+use crate::path::base_name;
 
 /// Entries that are restored at the same time.
 const RESTORES_IN_FLIGHT: usize = 128;
 
-/// What [`FileSystem::restore_trash`] did.
-#[derive(Debug, Default)]
-pub struct RestoreReport {
-    /// The former paths of the entries that were restored, parents first.
-    pub restored: Vec<Vec<u8>>,
-    /// Why entries stayed in the trash. The contents of a directory that failed are not tried.
-    pub errors: Vec<Error>,
-}
-
-/// The options of [`FileSystem::restore_trash_with`].
+/// The options of [`FileSystem::restore_trash`].
 #[derive(Clone, Default)]
-#[non_exhaustive]
 pub struct TrashRestoreOptions {
     /// Which deletions to undo.
     pub filter: TrashFilter,
@@ -43,9 +34,8 @@ pub struct TrashRestoreOptions {
     pub only: Option<Arc<PathTest>>,
 }
 
-/// What [`FileSystem::restore_trash_with`] did.
+/// What [`FileSystem::restore_trash`] did.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct TrashRestoreReport {
     /// The former paths of the entries that were restored, parents first.
     pub restored: Vec<Vec<u8>>,
@@ -62,46 +52,13 @@ pub struct TrashRestoreReport {
 }
 
 impl FileSystem {
-    /// [`FileSystem::restore_trash_with`] with fewer options.
-    ///
-    /// # Errors
-    /// `NotFound` if nothing is left to restore. Refusals of single entries are in the report.
-    pub async fn restore_trash(
-        &self,
-        path: impl AsRef<[u8]>,
-        filter: TrashFilter,
-        to: Option<Place>,
-    ) -> Result<RestoreReport> {
-        let options = TrashRestoreOptions {
-            filter,
-            to,
-            ..TrashRestoreOptions::default()
-        };
-        let TrashRestoreReport {
-            restored,
-            errors,
-            already_restored,
-            ..
-        } = self.restore_trash_with(path.as_ref(), &options).await?;
-        if let Some(error) = errors.iter().find(|it| !is_refusal(it)) {
-            return Err(error.clone());
-        }
-        if restored.is_empty() && errors.is_empty() && already_restored > 0 {
-            return Err(missing(
-                path.as_ref(),
-                "it was already restored from the trash",
-            ));
-        }
-        Ok(RestoreReport { restored, errors })
-    }
-
     /// Restores what [`TrashFilter`] selects at and below `path`, with the deleted directories above
-    /// it. Nothing is overwritten. It is not atomic: what is not restored stays in the trash, and from
-    /// feature level 9 on, the same call continues the restore.
+    /// it. Nothing is overwritten. It is not atomic: what is not restored stays in the trash, and the
+    /// same call continues the restore.
     ///
     /// # Errors
     /// `NotFound` if nothing is selected. Failures of single entries are in the report.
-    pub async fn restore_trash_with(
+    pub async fn restore_trash(
         &self,
         path: impl AsRef<[u8]>,
         options: &TrashRestoreOptions,
@@ -431,7 +388,7 @@ impl Restorer<'_> {
             }
         }
         let to = self.new_name(&entry.path)?;
-        let inside = |directory| Place::entry(InodeId(directory), name(&entry.path));
+        let inside = |directory| Place::entry(InodeId(directory), base_name(&entry.path));
         let place = match (&to, self.receivers.get(&entry.directory)) {
             (Some(to), _) => to.clone(),
             (None, Some(&directory)) => inside(directory),
@@ -471,12 +428,12 @@ impl Restorer<'_> {
             .receivers
             .get(&entry.directory)
             .unwrap_or(&entry.directory);
-        for end in path.len() - name(path).len() + 1..path.len() {
+        for end in path.len() - base_name(path).len() + 1..path.len() {
             if path[end].is_ascii_punctuation()
                 && let Some(&inode) = self.files.get(&path[..end])
                 && let Some(other) = self
                     .fs
-                    .occupant(&Place::entry(InodeId(directory), name(&path[..end])))
+                    .occupant(&Place::entry(InodeId(directory), base_name(&path[..end])))
                     .await?
                 && other.inode != inode
             {

@@ -8,7 +8,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_protocol::messages::load::is_throttled;
 use cairn_protocol::messages::session::{ClusterInfo, ClusterInfoRequest};
-use cairn_protocol::method::AnyMethod;
 use cairn_protocol::rpc::Reply;
 use cairn_protocol::{ErrorCode, Failure, Method};
 use futures::future::join_all;
@@ -99,14 +98,14 @@ impl Namenode {
     /// Like [`Namenode::call`], with another limit for a single answer.
     pub(crate) async fn call_within<R: Message + Default>(
         &self,
-        method: impl Into<AnyMethod>,
+        method: Method,
         request: &impl Message,
         answer_timeout: Duration,
         patience: Duration,
     ) -> std::result::Result<R, CallError> {
         let request = EncodedRequest::new(request);
         let (reply, maybe_done) = self
-            .call_encoded(method.into(), &request, answer_timeout, patience)
+            .call_encoded(method, &request, answer_timeout, patience)
             .await?;
         reply.decode().map_err(|failure| CallError {
             failure,
@@ -117,7 +116,7 @@ impl Namenode {
 
     fn call_encoded<'a>(
         &'a self,
-        method: AnyMethod,
+        method: Method,
         request: &'a EncodedRequest,
         answer_timeout: Duration,
         patience: Duration,
@@ -128,7 +127,7 @@ impl Namenode {
     /// Returns the reply, and whether an earlier attempt may have taken effect.
     async fn retry(
         &self,
-        method: AnyMethod,
+        method: Method,
         request: &EncodedRequest,
         answer_timeout: Duration,
         patience: Duration,
@@ -195,7 +194,7 @@ impl Namenode {
                 Err(AttemptError::NotSent(failure)) => (failure, None),
                 // The cluster answers, so the timeout starts again.
                 Err(AttemptError::Failed(failure, _)) if is_throttled(&failure) => {
-                    let is_for_caller = method == Method::Mutate.into() && !maybe_done;
+                    let is_for_caller = method == Method::Mutate && !maybe_done;
                     if is_for_caller
                         || unless_given_up(sleep(self.throttled_pause()))
                             .await
@@ -266,7 +265,7 @@ impl Namenode {
     async fn redirect_from_older(
         &self,
         address: &str,
-        method: AnyMethod,
+        method: Method,
         limit: Duration,
     ) -> AttemptError {
         let request = ClusterInfoRequest {};
@@ -310,7 +309,7 @@ impl Namenode {
     /// Asks all members at once, each once: the address and the answer of those that gave one.
     pub(crate) async fn ask_all<R: Message + Default>(
         &self,
-        method: impl Into<AnyMethod> + Copy,
+        method: Method,
         request: &impl Message,
         answer_timeout: Duration,
     ) -> Vec<(String, R)> {
@@ -327,14 +326,12 @@ impl Namenode {
     pub(super) async fn attempt<R: Message + Default>(
         &self,
         address: &str,
-        method: impl Into<AnyMethod>,
+        method: Method,
         request: &impl Message,
         limit: Duration,
     ) -> std::result::Result<R, AttemptError> {
         let request = EncodedRequest::new(request);
-        let reply = self
-            .send_once(address, method.into(), &request, limit)
-            .await?;
+        let reply = self.send_once(address, method, &request, limit).await?;
         reply
             .decode()
             .map_err(|failure| AttemptError::Failed(failure, None))
@@ -343,7 +340,7 @@ impl Namenode {
     async fn send_once(
         &self,
         address: &str,
-        method: AnyMethod,
+        method: Method,
         request: &EncodedRequest,
         limit: Duration,
     ) -> std::result::Result<Reply, AttemptError> {
@@ -353,7 +350,7 @@ impl Namenode {
             .await
             .map_err(AttemptError::NotSent)?;
         connection
-            .call(method.number(), request, Bytes::new(), limit)
+            .call(u16::from(method), request, Bytes::new(), limit)
             .await
             .map_err(|error| AttemptError::Failed(error.failure, error.leader_hint))
     }
@@ -377,7 +374,7 @@ impl Namenode {
 }
 /// Released namenodes use `NotSupported` for other refusals too, so only their wording identifies
 /// an unknown method.
-fn is_unknown_method(failure: &Failure, method: AnyMethod) -> bool {
+fn is_unknown_method(failure: &Failure, method: Method) -> bool {
     failure.code == ErrorCode::NotSupported
-        && failure.message == format!("method {} is unknown to this version", method.number())
+        && failure.message == format!("method {} is unknown to this version", u16::from(method))
 }

@@ -6,7 +6,6 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use cairn_protocol::messages::session::{ClusterInfo, ClusterInfoRequest};
-use cairn_protocol::method::AnyMethod;
 use cairn_protocol::{ErrorCode, Failure, Method};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -34,12 +33,12 @@ pub(super) struct LeaderReport {
 
 impl Namenode {
     /// How long a reply may take before the other members are asked.
-    pub(super) fn silence(&self, method: AnyMethod, answer_timeout: Duration) -> Duration {
+    pub(super) fn silence(&self, method: Method, answer_timeout: Duration) -> Duration {
         let request = self.timeouts.request;
         let long_poll = match method {
-            AnyMethod::Base(
-                Method::Changes | Method::Subscribe | Method::Recalls | Method::WaitLock,
-            ) => answer_timeout.saturating_sub(request),
+            Method::Changes | Method::Subscribe | Method::Recalls | Method::WaitLock => {
+                answer_timeout.saturating_sub(request)
+            }
             _ => Duration::ZERO,
         };
         long_poll + request / SILENCE_DIVISOR

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use cairn_protocol::Method;
-use cairn_protocol::method::AnyMethod;
 
 use super::Namenode;
 use crate::mutex::lock;
@@ -51,18 +50,16 @@ impl Namenode {
 
     /// A member that answered a leader-only request is the leader. Any member answers queries, so
     /// that counts only while no leader is known.
-    pub(super) fn learn_leader(&self, address: String, method: AnyMethod) {
+    pub(super) fn learn_leader(&self, address: String, method: Method) {
         let mut members = lock(&self.members);
         let guess = match method {
-            AnyMethod::Base(Method::ClusterInfo) => false,
-            AnyMethod::Base(
-                Method::Query
-                | Method::Changes
-                | Method::Subscribe
-                | Method::LookUpNames
-                | Method::FetchDelegationToken
-                | Method::BlockKeys,
-            ) => members.leader.is_none(),
+            Method::ClusterInfo => false,
+            Method::Query
+            | Method::Changes
+            | Method::Subscribe
+            | Method::LookUpNames
+            | Method::FetchDelegationToken
+            | Method::BlockKeys => members.leader.is_none(),
             _ => members.leader.as_ref() != Some(&address),
         };
         if guess {

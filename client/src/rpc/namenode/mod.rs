@@ -16,11 +16,9 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use cairn_protocol::extension::Extended;
 use cairn_protocol::fair::FairPool;
+use cairn_protocol::level;
 use cairn_protocol::messages::common::{Caller, ClusterSettings};
-use cairn_protocol::messages::encryption::EncryptionExtension;
-use cairn_protocol::messages::load::QueryRequestExtension;
 use cairn_protocol::messages::login::LOGIN_ROLE;
 use cairn_protocol::messages::query::{
     Freshness, QueryKind, QueryReply, QueryRequest, QueryResult,
@@ -59,8 +57,8 @@ pub(crate) struct Namenode {
     members: Mutex<Members>,
     /// The last cluster information, and when it was requested.
     info: Mutex<Option<(ClusterInfo, Moment)>>,
-    /// The newest answer on encryption at rest in any such reply.
-    encryption: Mutex<EncryptionExtension>,
+    /// The newest log index of any such reply, and whether encryption at rest was required then.
+    encryption: Mutex<(u64, bool)>,
     /// Held during a refresh for that answer, so that concurrent callers share it.
     #[cfg(feature = "internal")]
     pub(crate) refreshing: tokio::sync::Mutex<()>,
@@ -140,7 +138,7 @@ impl Namenode {
         let begun = Instant::now();
         // The estimate of the cluster's time leads by as long as the call took, and a failed flush
         // waits out at most one request timeout of that. So a call with slow retries is repeated.
-        let (info, asked_at): (Extended<ClusterInfo, EncryptionExtension>, _) = loop {
+        let (info, asked_at): (ClusterInfo, _) = loop {
             let asked_at = Moment::now();
             let info = self
                 .call(Method::ClusterInfo, &ClusterInfoRequest {}, patience)
@@ -149,7 +147,6 @@ impl Namenode {
                 break (info, asked_at);
             }
         };
-        let (info, encryption) = (info.base, info.extension);
         let Ok(cluster) = <[u8; 16]>::try_from(info.cluster_id.as_slice()) else {
             let failure = Failure::new(ErrorCode::Malformed, "a cluster id has 16 bytes");
             return Err(CallError {
@@ -172,7 +169,8 @@ impl Namenode {
         }
         *lock(&self.reported_time) = Some((info.time_ms, Instant::now()));
         let mut known = lock(&self.encryption);
-        *known = std::cmp::max_by_key(*known, encryption, |it| it.applied_index);
+        let reported = (info.applied_index, info.requires_encryption);
+        *known = std::cmp::max_by_key(*known, reported, |it| it.0);
         drop(known);
         *lock(&self.info) = Some((info, asked_at));
         Ok(())
@@ -188,13 +186,33 @@ impl Namenode {
     /// The cluster's feature level as last heard.
     pub(crate) fn feature_level(&self) -> u32 {
         let level = lock(&self.info).as_ref().map_or(0, |(info, _)| info.level);
-        cairn_protocol::level::reported(level)
+        level::reported(level)
+    }
+
+    /// Fails if the cluster is too old for this client's sessions. Call it once the leader has
+    /// replied, because a leader of this version raises the level before it does.
+    pub(crate) async fn require_floor(&self, subject: &Subject) -> Result<()> {
+        let patience = self.timeouts.patience;
+        if self.feature_level() < level::FLOOR {
+            let refreshed = Box::pin(self.refresh(patience)).await;
+            refreshed.map_err(|error| error.into_error(subject, patience))?;
+        }
+        let (found, needed) = (self.feature_level(), level::FLOOR);
+        if found >= needed {
+            return Ok(());
+        }
+        let message = format!(
+            "the cluster is at feature level {found}, and this client changes nothing below \
+             {needed}: upgrade the namenodes, or run `dfs admin upgrade`"
+        );
+        let failure = Failure::new(ErrorCode::NotSupported, message);
+        Err(Error::refused(subject, failure))
     }
 
     /// Whether the cluster requires encryption at rest, as last heard.
     #[cfg(feature = "internal")]
     pub(crate) fn requires_encryption(&self) -> bool {
-        lock(&self.encryption).is_required
+        lock(&self.encryption).1
     }
 
     /// Whether the last cluster information was requested within this time.
@@ -254,9 +272,8 @@ impl Namenode {
             freshness: freshness as i32,
             session: self.feed.session(),
             kind: Some(kind),
+            charged_uid: turns::charged_uid(),
         };
-        let mut request = Extended::new(request, QueryRequestExtension::default());
-        request.extension.charged_uid = turns::charged_uid();
         let patience = self.timeouts.patience;
         let known_index = self.feed.applied_index();
         let mut reply = self
@@ -266,10 +283,10 @@ impl Namenode {
         let index = reply.as_ref().map_or(known_index, |it| it.applied_index);
         let result = reply.as_mut().ok().map(|it| &mut it.result);
         self.interests
-            .record(request.base.kind.as_ref(), result, index, false);
+            .record(request.kind.as_ref(), result, index, false);
         let mut reply = reply.map_err(|error| error.into_error(subject, patience))?;
         self.feed.answered(reply.changed_index, reply.applied_index);
-        self.handles.learn(&request.base.caller, &mut reply.result);
+        self.handles.learn(&request.caller, &mut reply.result);
         if reply.members_index > self.members_index.load(Ordering::Relaxed) {
             // Boxed because it is rare, and would enlarge the future of every query.
             Box::pin(self.learn_members(reply.members_index)).await;

@@ -108,7 +108,9 @@ impl FakeNamenode {
             Method::ReportReplicas => {
                 let request: ReportReplicasRequest = request.decode()?;
                 state.reports.extend(request.replicas);
-                Ok(Reply::new(&ReportReplicasReply {}))
+                Ok(Reply::new(&ReportReplicasReply {
+                    ..ReportReplicasReply::default()
+                }))
             }
             Method::RaiseLevel => Ok(Reply::new(&AdminReply {})),
             Method::RemoveNamenode => match state.faults.removals.pop() {
@@ -134,7 +136,7 @@ fn cluster_info(state: &State) -> ClusterInfo {
     };
     ClusterInfo {
         members_index: 1,
-        level: 0,
+        level: cairn_protocol::level::FLOOR,
         gateway_ports: Vec::new(),
         cluster_id: CLUSTER.to_vec(),
         namenodes: namenodes.map(address).collect(),
@@ -150,6 +152,7 @@ fn cluster_info(state: &State) -> ClusterInfo {
         },
         time_ms: 1_000_000,
         term: 1,
+        ..ClusterInfo::default()
     }
 }
 

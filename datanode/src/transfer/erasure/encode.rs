@@ -10,7 +10,7 @@ use cairn_protocol::checksum::crc32c;
 use cairn_protocol::frame::Frame;
 use cairn_protocol::ids::ChunkId;
 use cairn_protocol::messages::stripe::EncodeStripe;
-use cairn_protocol::messages::transfer::{OpenWrite, OpenWriteExtension, PacketAck, PacketHeader};
+use cairn_protocol::messages::transfer::{OpenWrite, PacketAck, PacketHeader};
 use cairn_protocol::rpc::Peers;
 use cairn_protocol::stripe::{CELL_BYTES, FRAGMENT_EPOCH};
 use cairn_protocol::{ErrorCode, Failure, Method};
@@ -130,16 +130,9 @@ impl Encoder {
             pipeline: vec![target.replica.clone()],
             window_bytes: (WINDOW_PACKETS * STEP_BYTES) as u32,
             cluster_id: known.identity.cluster.to_vec(),
+            is_fragment: true,
         };
-        let mut extension = OpenWriteExtension::default();
-        extension.is_fragment = true;
-        let opened = downstream::open(
-            &request,
-            extension,
-            known.hello(),
-            &self.transfer.downstream,
-        )
-        .await;
+        let opened = downstream::open(&request, known.hello(), &self.transfer.downstream).await;
         let link = opened.map_err(|it| it.failure)?.ok_or_else(missing)?;
         Ok(FragmentStream {
             link,

@@ -30,13 +30,6 @@
   {{- end }}
 {{- end }}
 ---
-# Pods of chart 0.3.0 mount this until an upgrade has replaced them.
-apiVersion: v1
-kind: ConfigMap
-metadata: {{- include "cairn.metadata" $this | nindent 2 }}
-data:
-  {{ $role }}.toml: | {{- trim $settings | nindent 4 }}
----
 apiVersion: v1
 kind: Service
 metadata: {{- include "cairn.metadata" $this | nindent 2 }}

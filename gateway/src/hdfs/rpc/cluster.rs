@@ -1,6 +1,5 @@
 //! Calls about the cluster, and plain answers to the probes for features that Cairn lacks.
 
-use cairn_client::StorageStatus;
 use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::admin::ClusterCounts;
 use cairn_protocol::names::UNREGISTERED_ID;
@@ -79,12 +78,10 @@ pub(super) async fn replicated_stats(call: &mut Call, (): ()) -> Result<Replicat
     })
 }
 
-/// Counts stripes. An older leader has none.
+/// Counts stripes.
 pub(super) async fn erasure_coded_stats(call: &mut Call, (): ()) -> Result<ErasureCodedStatsReply> {
-    let storage = match call.user.gateway_fs.background_status().await {
-        Err(error) if error.code() == ErrorCode::NotSupported => StorageStatus::default(),
-        result => result.map_err(|error| call.user.fail(error))?.storage,
-    };
+    let status = call.user.gateway_fs.background_status().await;
+    let storage = status.map_err(|error| call.user.fail(error))?.storage;
     Ok(ErasureCodedStatsReply {
         low_redundancy: storage.stripes_degraded,
         missing: storage.stripes_unreadable,

@@ -6,6 +6,7 @@ use cairn_client::{Code, Layout, StorageClass};
 
 use super::call::Call;
 use crate::hadoop::Result;
+use crate::hadoop::erasure_coding::parse_policy;
 use crate::hadoop::erasure_coding::{
     CELL_BYTES, CODEC, CODER, DEFAULT_POLICY, policy_id, policy_name,
 };
@@ -48,8 +49,8 @@ pub(super) async fn codecs(_: &mut Call, (): ()) -> Result<CodecsReply> {
     Ok(CodecsReply { codecs })
 }
 
-pub(super) async fn enable(call: &mut Call, request: EnablePolicyRequest) -> Result<()> {
-    call.user.enabled_policy(&request.name).map(drop)
+pub(super) async fn enable(_: &mut Call, request: EnablePolicyRequest) -> Result<()> {
+    parse_policy(&request.name).map(drop)
 }
 
 pub(super) async fn get(call: &mut Call, request: PathRequest) -> Result<PoliciesReply> {
@@ -76,10 +77,10 @@ pub(super) async fn topology(
     NameList { mut names }: NameList,
 ) -> Result<TopologyReply> {
     let user = &call.user;
-    if names.is_empty() && user.has_erasure_coding() {
+    if names.is_empty() {
         names.push(DEFAULT_POLICY.to_owned());
     }
-    let codes = names.iter().map(|name| user.enabled_policy(name));
+    let codes = names.iter().map(|name| parse_policy(name));
     let codes: BTreeSet<Code> = codes.collect::<Result<_>>()?;
     let mut obstacles = Vec::new();
     for code in codes {

@@ -326,7 +326,7 @@ pub(super) async fn renew_lease(call: &mut Call, request: RenewLeaseRequest) -> 
 /// True at once: the length is final when the lease has ended.
 pub(super) async fn recover_lease(call: &mut Call, request: PathRequest) -> Result<BooleanReply> {
     let (path, user) = (&*call.path(&request.path).await?, &call.user);
-    if let Err(error) = user.single_step().revoke_lease(user.place(path), 0).await {
+    if let Err(error) = user.step(0).revoke_lease(user.place(path), 0).await {
         // Readers call this too, and need no permission if there is nothing to recover.
         let is_closed = |file: Attributes| file.kind() == InodeKind::File && file.lease.is_none();
         if error.code() != ErrorCode::PermissionDenied || !is_closed(user.stat(path).await?) {

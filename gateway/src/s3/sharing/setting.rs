@@ -1,7 +1,6 @@
 //! A bucket's CORS rules and policy, in extended attributes that the namenode lets only its owner change.
 
 use cairn_client::{ErrorCode, XattrMode};
-use cairn_protocol::level;
 use cairn_protocol::messages::bucket::{BucketSetting, BucketSettings, CORS_XATTR, POLICY_XATTR};
 use prost::Message;
 use s3s::{S3Result, s3_error};
@@ -80,11 +79,6 @@ impl Setting {
             .set_xattr(path, self.xattr(), value, XattrMode::Set, true)
             .await;
         stored.map(drop).map_err(|error| match error.code() {
-            ErrorCode::NotSupported => s3_error!(
-                NotImplemented,
-                "this setting needs feature level {}",
-                level::IDENTITY
-            ),
             ErrorCode::NotPermitted => s3_error!(
                 AccessDenied,
                 "only the bucket's owner may change this setting"
@@ -102,7 +96,7 @@ impl Setting {
             .await;
         removed.map(drop).or_else(|error| match error.code() {
             ErrorCode::NoAttribute => Ok(()),
-            ErrorCode::NotSupported | ErrorCode::NotPermitted if !is_set => Ok(()),
+            ErrorCode::NotPermitted if !is_set => Ok(()),
             _ => Err(translate(error)),
         })
     }

@@ -91,6 +91,7 @@ impl Group {
             namenode: self.id,
             address: String::new(),
             is_stopping: true,
+            datanode: String::new(),
         };
         let call = self.peers.call(
             &leader,

@@ -15,6 +15,7 @@ use serde::Serialize;
 
 use super::*;
 use crate::allocations::peak_of;
+use crate::consensus::snapshot::step::Action;
 use crate::consensus::state_machine::{decode_applied, decode_batch};
 use crate::consensus::types::{CommandBatch, LeaderId, Member, StoredMembership, TypeConfig};
 use crate::consensus::wire::{AppendReply, TransferReply, Wire};
@@ -77,18 +78,17 @@ fn transfer() -> Transfer {
     ))
 }
 
-fn piece() -> Piece {
-    Piece {
+fn step() -> Step {
+    Step {
         vote: vote(3, FROM, true),
         meta: SnapshotMeta {
             last_log_id: Some(log_id(3, 12)),
             last_membership: StoredMembership::new(Some(log_id(3, 12)), members(&[OWN, FROM])),
         },
-        sequence: 1,
-        file: "000012.sst".to_owned(),
-        offset: 1 << 20,
-        crc32c: 5,
-        last: false,
+        action: Action::Write {
+            file: "000012.sst".to_owned(),
+            offset: 1 << 20,
+        },
     }
 }
 
@@ -156,7 +156,7 @@ fn what_members_say_is_understood() {
     assert!(decode::<Append>(&append()).is_ok());
     assert!(decode::<Ballot>(&ballot()).is_ok());
     assert!(decode::<Transfer>(&transfer()).is_ok());
-    assert!(decode::<Piece>(&piece()).is_ok());
+    assert!(decode::<Step>(&step()).is_ok());
     // The first entry of all, and a heartbeat.
     let first = Append {
         prev_log_id: None,
@@ -188,11 +188,11 @@ fn nobody_speaks_for_another_namenode() {
     let transfer = Wire(TransferLeaderRequest::<TypeConfig>::new(other, OWN, None));
     let decoded = decode::<Transfer>(&transfer);
     assert_eq!(decoded.err(), refused);
-    let piece = Piece {
+    let step = Step {
         vote: other,
-        ..piece()
+        ..step()
     };
-    assert_eq!(decode::<Piece>(&piece).err(), refused);
+    assert_eq!(decode::<Step>(&step).err(), refused);
 }
 
 #[test]
@@ -239,10 +239,10 @@ fn entries_that_cannot_be_are_refused() {
 #[test]
 fn snapshots_that_cannot_be_are_refused() {
     let with = |last, since| {
-        let mut piece = piece();
-        piece.meta.last_log_id = last;
-        piece.meta.last_membership = StoredMembership::new(since, members(&[OWN]));
-        piece
+        let mut step = step();
+        step.meta.last_log_id = last;
+        step.meta.last_membership = StoredMembership::new(since, members(&[OWN]));
+        step
     };
     let wrong = [
         with(None, None),
@@ -250,9 +250,9 @@ fn snapshots_that_cannot_be_are_refused() {
         with(Some(log_id(3, u64::MAX)), None),
         with(Some(log_id(3, 12)), Some(log_id(3, 13))),
     ];
-    for piece in wrong {
-        let decoded = decode::<Piece>(&piece);
-        assert_eq!(decoded.err(), Some(ErrorCode::Malformed), "{piece:?}");
+    for step in wrong {
+        let decoded = decode::<Step>(&step);
+        assert_eq!(decoded.err(), Some(ErrorCode::Malformed), "{step:?}");
     }
 }
 
@@ -262,7 +262,7 @@ fn decode_all(bytes: &[u8]) -> Result<(), TestCaseError> {
         |bytes| drop(decode_message::<Append>(FROM, bytes)),
         |bytes| drop(decode_message::<Ballot>(FROM, bytes)),
         |bytes| drop(decode_message::<Transfer>(FROM, bytes)),
-        |bytes| drop(decode_message::<Piece>(FROM, bytes)),
+        |bytes| drop(decode_message::<Step>(FROM, bytes)),
         |bytes| drop(decode_body::<AppendReply>(bytes)),
         |bytes| drop(decode_body::<Wire<VoteResponse<TypeConfig>>>(bytes)),
         |bytes| drop(decode_body::<Wire<SnapshotResponse<TypeConfig>>>(bytes)),
@@ -339,7 +339,7 @@ fn valid() -> impl Strategy<Value = Vec<u8>> {
         Just(encoded(&append())),
         Just(encoded(&ballot())),
         Just(encoded(&transfer())),
-        Just(encoded(&piece())),
+        Just(encoded(&step())),
     ]
 }
 

@@ -16,7 +16,7 @@ use openraft::raft::SnapshotResponse;
 use super::step::{Action, Inventory, Manifest, Presence, Step, checksum};
 use super::{
     PIECE_TIMEOUT, VERIFY_BYTES_PER_SECOND, check_own, disk_failed, list_files, read_piece,
-    renew_hold, send_in_sequence,
+    renew_hold,
 };
 use crate::consensus::incoming::decode_body;
 use crate::consensus::network::{self, Link, encode_body};
@@ -50,9 +50,6 @@ pub(in crate::consensus) async fn send(
     };
     match sender.run().await {
         Ok(response) => Ok(response),
-        Err(error) if error.code() == ErrorCode::NotSupported => {
-            send_in_sequence(link, vote, snapshot).await
-        }
         Err(error) => {
             if error.code() == ErrorCode::ChecksumMismatch {
                 check_own(link, snapshot.snapshot.directory.clone()).await;

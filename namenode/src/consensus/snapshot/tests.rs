@@ -1,7 +1,6 @@
 //! Snapshots that arrive: whatever comes, and whenever the process ends, the state is the old one or the new one as a whole, and
 //! the log begins where it ends.
 
-mod pieces;
 mod resuming;
 mod sending;
 mod stopping;
@@ -16,7 +15,9 @@ use cairn_daemon::disk::{Disk, RealDisk};
 use cairn_protocol::checksum::crc32c;
 use cairn_protocol::rpc::RpcError;
 
-use super::{Piece, Receiver, build, install, list_files};
+use super::step::{Action, Manifest, Step};
+use super::{Receiver, StepOutcome, build, install, list_files};
+use crate::consensus::network::encode_body;
 use crate::consensus::state::State;
 use crate::consensus::state_machine::{Snapshot, encode_applied};
 use crate::consensus::types::{LeaderId, LogId, Membership, NodeId, StoredMembership, Vote};
@@ -71,51 +72,57 @@ async fn snapshot_of(directory: &Path, reached: LogId) -> Snapshot {
     build(&state).await.unwrap()
 }
 
-fn pieces_of(snapshot: &Snapshot, vote: Vote, piece_bytes: usize) -> Vec<(Piece, Bytes)> {
-    let mut pieces = Vec::new();
-    for (file, _) in list_files(&snapshot.snapshot.directory).unwrap() {
-        let bytes = std::fs::read(snapshot.snapshot.directory.join(&file)).unwrap();
-        let mut offset = 0;
-        let runs = bytes.chunks(piece_bytes).map(Bytes::copy_from_slice);
-        let runs: Vec<Bytes> = match bytes.is_empty() {
-            true => vec![Bytes::new()],
-            false => runs.collect(),
+/// A whole transfer, with one piece for each file.
+fn steps_of(snapshot: &Snapshot) -> Vec<(Step, Bytes)> {
+    let directory = &snapshot.snapshot.directory;
+    let manifest = Manifest::from_iter(list_files(directory).unwrap());
+    let mut actions = vec![(Action::Begin, encode_body(&manifest).unwrap())];
+    for file in manifest.into_keys() {
+        let bytes = Bytes::from(std::fs::read(directory.join(&file)).unwrap());
+        let verify = Action::Verify {
+            file: file.clone(),
+            crc32c: crc32c(&bytes),
         };
-        for data in runs {
-            let piece = Piece {
-                vote,
-                meta: snapshot.meta.clone(),
-                sequence: pieces.len() as u64,
-                file: file.clone(),
-                offset,
-                crc32c: crc32c(&data),
-                last: false,
-            };
-            offset += data.len() as u64;
-            pieces.push((piece, data));
+        actions.push((Action::Write { file, offset: 0 }, bytes));
+        actions.push((verify, Bytes::new()));
+    }
+    actions.push((Action::Install, Bytes::new()));
+    let step = |action| Step {
+        vote: vote(2),
+        meta: snapshot.meta.clone(),
+        action,
+    };
+    Vec::from_iter(actions.into_iter().map(|it| (step(it.0), it.1)))
+}
+
+async fn receive_and_install(state: &Arc<State>, steps: &[(Step, Bytes)]) -> anyhow::Result<()> {
+    let mut receiver = Receiver::default();
+    for (step, payload) in steps {
+        let outcome = receiver.step(state, step.clone(), payload.clone()).await?;
+        if let StepOutcome::Install(Snapshot { meta, snapshot }) = outcome {
+            install(state, &meta, snapshot).await?;
         }
     }
-    pieces.last_mut().unwrap().0.last = true;
-    pieces
+    Ok(())
 }
 
-/// Sends all, and tells where the complete snapshot is.
-async fn receive(
-    receiver: &mut Receiver,
-    state: &Arc<State>,
-    pieces: &[(Piece, Bytes)],
-) -> Result<Option<Snapshot>, RpcError> {
-    let mut complete = None;
-    for (piece, data) in pieces {
-        complete = receiver.receive(state, piece.clone(), data.clone()).await?;
+#[tokio::test]
+async fn a_snapshot_that_is_not_the_announced_state_is_not_installed() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut snapshot = snapshot_of(&directory.path().join("leader"), log_id(2, 20)).await;
+    let state = Arc::new(open(Arc::new(RealDisk), &directory.path().join("member")));
+    fill(&state, log_id(1, 5));
+    let whole = steps_of(&snapshot);
+    snapshot.meta.last_log_id = Some(log_id(2, 21));
+    let misplaced = steps_of(&snapshot);
+    snapshot.meta.last_log_id = Some(log_id(2, 20));
+    std::fs::remove_file(snapshot.snapshot.directory.join("CURRENT")).unwrap();
+    for wrong in [misplaced, steps_of(&snapshot)] {
+        let error = receive_and_install(&state, &wrong).await.unwrap_err();
+        let code = error.downcast::<RpcError>().unwrap().code();
+        assert_eq!(code, cairn_protocol::ErrorCode::ChecksumMismatch);
+        assert_eq!(content(&state), 5);
     }
-    Ok(complete)
-}
-
-async fn receive_and_install(state: &Arc<State>, pieces: &[(Piece, Bytes)]) -> Result<(), String> {
-    let received = receive(&mut Receiver::default(), state, pieces).await;
-    let complete = received.map_err(|error| error.to_string())?;
-    let Snapshot { meta, snapshot } = complete.expect("the last piece was sent");
-    let installed = install(state, &meta, snapshot).await;
-    installed.map_err(|error| error.to_string())
+    receive_and_install(&state, &whole).await.unwrap();
+    assert_eq!(content(&state), 20);
 }

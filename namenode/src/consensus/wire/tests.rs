@@ -4,7 +4,7 @@
 use std::fmt::Debug;
 
 use super::*;
-use crate::consensus::snapshot::{Piece, Step};
+use crate::consensus::snapshot::Step;
 use crate::consensus::state_machine::{decode_applied, encode_applied};
 
 const MEMBERS: &str = "\
@@ -121,26 +121,14 @@ fn transfers_have_the_released_bytes() {
 
 #[test]
 fn snapshots_have_the_released_bytes() {
-    let piece = Piece {
-        vote: leader(),
-        meta: SnapshotMeta {
-            last_log_id: Some(id(5)),
-            last_membership: StoredMembership::new(Some(id(3)), members()),
-        },
-        sequence: 2,
-        file: "a.sst".to_owned(),
-        offset: 4,
-        crc32c: 6,
-        last: true,
+    let meta = SnapshotMeta {
+        last_log_id: Some(id(5)),
+        last_membership: StoredMembership::new(Some(id(3)), members()),
     };
-    check(
-        &piece,
-        &format!("ac0201070101ab020501ab0203{MEMBERS}000205612e737374040601"),
-    );
     let golden = &format!("ac0201070101ab020501ab0203{MEMBERS}000105612e73737404");
     let step: Step = postcard::from_bytes(&bytes(golden)).unwrap();
     check(&step, golden);
-    assert_eq!((step.vote, step.meta), (piece.vote, piece.meta));
+    assert_eq!((step.vote, step.meta), (leader(), meta));
     check(
         &Wire(SnapshotResponse::<TypeConfig>::new(leader())),
         "ac02010701",

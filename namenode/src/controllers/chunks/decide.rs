@@ -30,8 +30,6 @@ pub(crate) struct Circumstances {
     pub awaited: usize,
     /// The datanode that balancing wants the chunk to leave.
     pub origin: Option<DatanodeId>,
-    /// The feature level allows declaring all bytes of a chunk lost.
-    pub may_lose_all: bool,
 }
 
 /// The state of a chunk, as the status counts it.
@@ -201,10 +199,9 @@ fn decide_sealed(
     replicas: &[ReplicaView],
     circumstances: Circumstances,
 ) -> Decision {
-    let may_lose_all =
-        circumstances.may_lose_all && record.synced_length == 0 && record.lost_bytes == 0;
+    let may_lose_all = record.synced_length == 0 && record.lost_bytes == 0;
     let held = longest_of_all_short(replicas).or_else(|| {
-        (circumstances.may_lose_all && replicas.iter().any(is_written_off)).then_some(())?;
+        replicas.iter().any(is_written_off).then_some(())?;
         let awaited = Vec::from_iter(replicas.iter().copied().filter(|it| !is_written_off(it)));
         longest_of_all_short(&awaited).filter(|&held| held >= record.synced_length)
     });

@@ -328,7 +328,6 @@ impl Inventory {
             domains: registry.topology().domains,
             awaited: awaited.count(),
             origin: self.transfers.origin(id),
-            may_lose_all: context.cluster.feature_level >= cairn_protocol::level::V0_5,
         };
         decide(record, views, circumstances)
     }

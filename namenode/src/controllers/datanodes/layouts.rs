@@ -45,10 +45,10 @@ pub(crate) fn assess(registry: &Registry, layout: Layout, replication: u32) -> L
     let target = layout
         .code
         .map_or(domains.replicated(replication), |it| domains.coded(it));
-    let mut assessment = LayoutAssessment::default();
-    assessment.tolerance = target.margin.into();
-    assessment.obstacle = obstacle(registry, layout, replication);
-    assessment
+    LayoutAssessment {
+        tolerance: target.margin.into(),
+        obstacle: obstacle(registry, layout, replication),
+    }
 }
 
 /// Chooses a datanode for one fragment, where its excess beside `others` is acceptable.

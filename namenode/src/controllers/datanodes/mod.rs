@@ -22,14 +22,11 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_protocol::extension::Extended;
 use cairn_protocol::ids::{ChunkId, DatanodeId, Incarnation};
 use cairn_protocol::messages::datanode::{
     InstructReply, InstructRequest, InstructResult, Instruction, InstructionKind,
 };
-use cairn_protocol::messages::reachability::{
-    InstructReplyExtension, InstructRequestExtension, is_network_failure,
-};
+use cairn_protocol::messages::reachability::is_network_failure;
 use cairn_protocol::messages::transfer::Probe;
 use cairn_protocol::rpc::{Peers, RpcError};
 use cairn_protocol::token::GrantKind;
@@ -211,7 +208,11 @@ impl Datanodes {
         padding: Bytes,
         timeout: Duration,
     ) -> Result<InstructReply, RpcError> {
-        let call = self.call(datanode, instructions, Default::default(), padding, timeout);
+        let request = InstructRequest {
+            instructions,
+            ..InstructRequest::default()
+        };
+        let call = self.call(datanode, request, padding, timeout);
         let mut call = std::pin::pin!(call);
         let result = match tokio::time::timeout(SUSPECT_AFTER, &mut call).await {
             Ok(result) => result,
@@ -226,38 +227,37 @@ impl Datanodes {
         {
             self.suspect(datanode);
         }
-        Ok(result?.base)
+        result
     }
 
     async fn call(
         &self,
         datanode: DatanodeId,
-        instructions: Vec<Instruction>,
-        extension: InstructRequestExtension,
+        request: InstructRequest,
         padding: Bytes,
         timeout: Duration,
-    ) -> Result<Extended<InstructReply, InstructReplyExtension>, RpcError> {
+    ) -> Result<InstructReply, RpcError> {
         self.term.check()?;
         let address = self
             .with(|registry| Some(registry.get(datanode)?.record().address.clone()))
             .ok_or_else(|| RpcError::new(ErrorCode::NotFound, format!("datanode {datanode}")))?;
-        let (term, count) = (self.term.number, instructions.len());
+        let (term, count) = (self.term.number, request.instructions.len());
         let grant = GrantKind::Instruct { datanode, term };
         let request = InstructRequest {
             term,
             datanode: datanode.0,
             token: self.term.mint(ChunkId(0), grant, TOKEN_LIFE)?,
-            instructions,
+            ..request
         };
-        let (method, request) = (Method::Instruct.into(), Extended::new(request, extension));
+        let method = Method::Instruct.into();
         let call = self
             .peers
             .call_typed(&address, method, &request, padding, timeout);
-        let (reply, _): (Extended<InstructReply, _>, _) = call.await?;
-        if reply.base.results.len() != count {
+        let (reply, _): (InstructReply, _) = call.await?;
+        if reply.results.len() != count {
             let message = format!(
                 "datanode {datanode} answered {} of {count} instructions",
-                reply.base.results.len()
+                reply.results.len()
             );
             return Err(RpcError::new(ErrorCode::Malformed, message));
         }

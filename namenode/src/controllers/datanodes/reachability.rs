@@ -9,10 +9,8 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use cairn_protocol::ids::DatanodeId;
-use cairn_protocol::level;
-use cairn_protocol::messages::reachability::{
-    InstructRequestExtension, UnreachableDatanode, is_network_failure,
-};
+use cairn_protocol::messages::datanode::InstructRequest;
+use cairn_protocol::messages::reachability::{UnreachableDatanode, is_network_failure};
 use futures::future::join_all;
 use futures::stream::{FuturesUnordered, StreamExt};
 use rand::seq::{IteratorRandom, SliceRandom};
@@ -216,15 +214,7 @@ async fn round(
         let heard = registry
             .iter()
             .filter(|it| it.id != suspect.id && it.heard_process().is_some());
-        let (mut others, older): (Vec<_>, Vec<_>) = heard.partition(|it| {
-            it.process
-                .as_ref()
-                .is_some_and(|it| it.level >= level::V0_5)
-        });
-        if others.is_empty() && !older.is_empty() {
-            // Its silence alone would look like that of all datanodes.
-            return Vec::new();
-        }
+        let mut others = Vec::from_iter(heard);
         others.retain(|it| !known.get(&it.id).is_some_and(|it| it.is_conclusive()));
         others.shuffle(&mut *datanodes.term.rng());
         let others = choose_witnesses(suspect, others, witnesses, |it| {
@@ -235,23 +225,19 @@ async fn round(
     });
     let members = &members;
     let rows = members.iter().enumerate().map(|(index, it)| async move {
-        let mut request = InstructRequestExtension::default();
-        request.probes = members.iter().map(|it| it.1.clone()).collect();
+        let mut request = InstructRequest {
+            probes: members.iter().map(|it| it.1.clone()).collect(),
+            ..InstructRequest::default()
+        };
         request.probes.remove(index);
         request.probe_timeout_ms = timeout.as_millis() as u32;
-        let call = datanodes.call(
-            it.0,
-            Vec::new(),
-            request,
-            bytes::Bytes::new(),
-            timeout + REPLY_TIMEOUT,
-        );
+        let call = datanodes.call(it.0, request, bytes::Bytes::new(), timeout + REPLY_TIMEOUT);
         let mut row = match call.await {
-            Ok(reply) => reply.extension.probes,
+            Ok(reply) => reply.probes,
             Err(error) if is_network_failure(error.code()) => return None,
             Err(_) => Vec::new(),
         };
-        // Older software does not probe, which is no failure.
+        // A refusal says nothing about the other datanodes.
         row.resize(members.len() - 1, true);
         row.insert(index, true);
         Some(row)

@@ -1,12 +1,11 @@
 //! What the service asks about space: what occupies it, and whether more is coming.
 
 use cairn_protocol::ErrorCode;
-use cairn_protocol::extension::Extended;
 use cairn_protocol::messages::admin::SpaceReply;
 use cairn_protocol::messages::load::THROTTLED;
 use cairn_protocol::messages::operation::AllocateChunk;
 use cairn_protocol::messages::query::LocatedExtents;
-use cairn_protocol::messages::space::{CompactReply, CompactRequest, SpaceReplyExtension};
+use cairn_protocol::messages::space::{CompactReply, CompactRequest};
 use cairn_protocol::rpc::RpcError;
 use cairn_protocol::space::SpaceBreakdown;
 
@@ -21,7 +20,7 @@ use crate::store::StoreError;
 
 impl Controllers {
     /// The space that the counts of the status do not show. Blocks.
-    pub fn space_report(&self) -> Result<Extended<SpaceReply, SpaceReplyExtension>, RpcError> {
+    pub fn space_report(&self) -> Result<SpaceReply, RpcError> {
         report(&*self.leader()?).map_err(internal)
     }
 
@@ -42,23 +41,13 @@ impl Controllers {
             leader.jobs.note_read(page);
         }
     }
-
-    /// Whether copies that free nothing must wait.
-    pub fn is_space_short(&self) -> Result<bool, RpcError> {
-        Ok(self.leader()?.jobs.is_space_short())
-    }
 }
 
-fn report(leader: &Leader) -> Result<Extended<SpaceReply, SpaceReplyExtension>, StoreError> {
-    let (store, mut extension) = (leader.term.store(), SpaceReplyExtension::default());
+fn report(leader: &Leader) -> Result<SpaceReply, StoreError> {
+    let store = leader.term.store();
     let chunk_size = settings(&store.snapshot())?.chunk_size;
     let space = leader.datanodes.space()?;
-    let reply = SpaceReply {
-        held_bytes: held_bytes(leader),
-        writable_bytes: space.writable_bytes,
-    };
-    extension.open_bytes = open_bytes(leader)?;
-    extension.reserved_bytes = leader.datanodes.with(|registry| {
+    let reserved_bytes = leader.datanodes.with(|registry| {
         let spaces = registry
             .iter()
             .filter(|it| it.is_alive())
@@ -66,9 +55,13 @@ fn report(leader: &Leader) -> Result<Extended<SpaceReply, SpaceReplyExtension>, 
         let reserved = spaces.map(|it| it.available_bytes - unreserved_bytes(&it, chunk_size));
         reserved.sum::<u64>().min(space.total.available_bytes)
     });
-    extension.is_reclaiming =
-        reply.writable_bytes == 0 && is_coming(leader, &AllocateChunk::default())?;
-    Ok(Extended::new(reply, extension))
+    Ok(SpaceReply {
+        held_bytes: held_bytes(leader),
+        writable_bytes: space.writable_bytes,
+        open_bytes: open_bytes(leader)?,
+        reserved_bytes,
+        is_reclaiming: space.writable_bytes == 0 && is_coming(leader, &AllocateChunk::default())?,
+    })
 }
 
 fn open_bytes(leader: &Leader) -> Result<u64, StoreError> {

@@ -8,7 +8,6 @@ use std::convert::Infallible;
 
 use cairn_daemon::blocking;
 use cairn_protocol::ids::{ChunkId, InodeId};
-use cairn_protocol::level;
 use cairn_protocol::messages::query::LocatedExtents;
 use cairn_protocol::snapshot::is_read_only;
 use tokio::sync::oneshot;
@@ -81,9 +80,7 @@ pub(crate) async fn run(jobs: &Jobs) -> Result<Infallible, StoreError> {
             continue;
         };
         let cluster = term.cluster()?;
-        let is_allowed = cluster.feature_level >= level::V0_5
-            && !jobs.is_space_short()
-            && !jobs.chunks.datanodes.is_halted()?;
+        let is_allowed = !jobs.is_space_short() && !jobs.chunks.datanodes.is_halted()?;
         let offset = match is_allowed {
             true => step(jobs, &cluster, id, request).await?,
             false => None,

@@ -15,7 +15,6 @@ use std::ops::Range;
 use std::time::Duration;
 
 use cairn_protocol::ids::{ChunkId, DatanodeId};
-use cairn_protocol::level;
 use cairn_protocol::messages::datanode::{CopyPiece, CopyReplica, InstructionKind, SealReplica};
 use cairn_protocol::messages::storage::Layout;
 use cairn_protocol::rpc::RpcError;
@@ -247,11 +246,10 @@ impl Rewrite {
         pieces: &[CopyPiece],
         length: u64,
     ) -> Result<ChunkId, JobError> {
-        let has_capacity = jobs.chunks.term.cluster()?.feature_level >= level::STORAGE;
         let allocate = CommandKind::AllocateCompactionChunk(AllocateCompactionChunk {
             replication: self.replication,
             class: self.layout.class,
-            capacity: if has_capacity { length } else { 0 },
+            capacity: length,
             datanodes: self.targets.iter().map(|id| id.0).collect(),
         });
         let id = ChunkId(jobs.commit(allocate).await?.id);

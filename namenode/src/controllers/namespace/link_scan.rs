@@ -2,8 +2,6 @@
 
 use std::convert::Infallible;
 
-use cairn_protocol::level;
-
 use crate::controllers::term::Term;
 use crate::namespace::LINK_SCAN_STEP_MAX;
 use crate::namespace::command::{CommandKind, ScanLinks};
@@ -20,7 +18,7 @@ pub(crate) async fn run(term: &Term) -> Result<Infallible, StoreError> {
 /// True if there is more to do at once.
 async fn step(term: &Term) -> Result<bool, StoreError> {
     let cluster = term.store().snapshot().cluster_record()?;
-    if cluster.feature_level < level::QUOTAS || cluster.links_ready {
+    if cluster.links_ready {
         return Ok(false);
     }
     // Smaller than the largest step, so that clients' commands wait less behind it.

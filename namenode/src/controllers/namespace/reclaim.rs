@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use cairn_daemon::blocking;
 use cairn_protocol::ids::{ChunkId, InodeId, MapId};
-use cairn_protocol::level;
 use futures::future::join_all;
 use tokio::time::Instant;
 
@@ -113,8 +112,7 @@ async fn recount(chunks: &Chunks, walks: &mut Walks) -> Result<bool, StoreError>
     };
     // This is read before the count's snapshot, so the chunk gains no bytes after that.
     let record = CHUNKS.get(&store.snapshot(), chunk)?.unwrap_or_default();
-    let is_upper_bound = cluster.feature_level >= level::V0_5
-        && record.state() == ChunkState::Sealed
+    let is_upper_bound = record.state() == ChunkState::Sealed
         && !chunks.with(|inventory, _| inventory.transfers.may_be_filling(chunk, &record));
     let counted = blocking(move || namespace::recount(&store.snapshot(), chunk)).await?;
     let counted = counted.map(|it| Recount {

@@ -10,7 +10,6 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use cairn_protocol::ids::{DatanodeId, InodeId};
-use cairn_protocol::level;
 use cairn_protocol::messages::operation::AllocateChunk;
 use tokio::time::{Instant, sleep};
 
@@ -346,7 +345,7 @@ async fn purge_early(
         }
         let command = ExpireTrash {
             entries,
-            is_early: cluster.feature_level >= level::RESTORES,
+            is_early: true,
         };
         if !purge(chores, command).await {
             break;

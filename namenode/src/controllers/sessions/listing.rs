@@ -58,8 +58,10 @@ fn stall(sessions: &Sessions, id: SessionId, record: &SessionRecord) -> Option<S
         revoked,
         Some(reported).filter(|it| *it > STALLED_AFTER),
     ];
-    let mut stall = StalledClient::default();
-    stall.stalled_ms = times.into_iter().max()??.as_millis() as u64;
+    let mut stall = StalledClient {
+        stalled_ms: times.into_iter().max()??.as_millis() as u64,
+        ..StalledClient::default()
+    };
     (stall.id, stall.name, stall.is_blocking) = (id.0, client_name(record), blocking.is_some());
     stall.cause = match description.stall_cause {
         cause if cause.is_empty() && revoked.is_some() => {

@@ -67,8 +67,10 @@ fn status(
         },
         loaded => loaded?,
     };
-    let mut status = ExpiryStatus::default();
-    status.may_run = may_run(caller, &policy);
+    let mut status = ExpiryStatus {
+        may_run: may_run(caller, &policy),
+        ..ExpiryStatus::default()
+    };
     let may_enter = permission::allows(caller, &top.inode, permission::EXECUTE);
     let is_visible = status.may_run
         || caller.uid == top.inode.uid

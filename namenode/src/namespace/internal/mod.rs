@@ -56,7 +56,7 @@ mod set_mirror;
 mod set_paused;
 mod set_rate_limit;
 mod set_settings;
-mod set_storage_policy;
+pub(super) mod set_storage_policy;
 mod settle_replication;
 mod settle_tail;
 mod shorten_file;

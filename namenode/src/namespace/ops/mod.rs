@@ -43,6 +43,7 @@ mod rmdir;
 mod seal_chunk;
 mod set_attributes;
 mod set_lock;
+mod set_properties;
 mod set_quota;
 mod set_trash_exempt;
 mod set_xattr;
@@ -87,6 +88,7 @@ pub(super) fn apply(
         OperationKind::RestoreTrash(cmd) => restore_trash::apply(txn, cmd, ctx),
         OperationKind::PurgeTrash(cmd) => purge_trash::apply(txn, cmd, ctx),
         OperationKind::SetTrashExempt(cmd) => set_trash_exempt::apply(txn, cmd, ctx),
+        OperationKind::SetProperties(cmd) => set_properties::apply(txn, cmd, ctx),
         OperationKind::SetQuota(cmd) => set_quota::apply(txn, cmd, ctx),
         OperationKind::SetAttributes(cmd) => set_attributes::apply(txn, cmd, ctx),
         OperationKind::SetXattr(cmd) => set_xattr::apply(txn, cmd, ctx),

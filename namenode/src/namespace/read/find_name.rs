@@ -6,6 +6,7 @@ use cairn_protocol::messages::common::Location;
 use cairn_protocol::messages::find_name::{FindNameReply, FindNameRequest};
 use cairn_protocol::snapshot::{DIRECTORY_NAME, DIRECTORY_SLOT, live_inode, slot};
 
+use super::names::{self, Scanned};
 use crate::namespace::error::OpError;
 use crate::namespace::permission::{EXECUTE, READ};
 use crate::namespace::{check_reach, delegation, inode, links, path};
@@ -40,17 +41,17 @@ pub fn find_name(
     let access = if is_gateway { EXECUTE } else { READ | EXECUTE };
     inode::check_access(caller, &location, &directory.inode, access)?;
     delegation::check(view, caller, &directory)?;
-    let (mut reply, mut count) = (None, 0);
-    store::dirent::scan(view, home, &request.start_after, &mut |name, entry| {
-        count += 1;
-        let directory = (entry.inode == id.0).then_some(home.0);
-        if directory.is_some() || count == PAGE_ENTRIES {
-            reply = Some(FindNameReply {
-                directory,
-                name: name.to_vec(),
-            });
-        }
-        Ok(reply.is_none())
-    })?;
-    reply.ok_or_else(missing)
+    let (directory, name) = match names::scan(
+        view,
+        home,
+        id,
+        &request.start_after,
+        PAGE_ENTRIES,
+        |_, _| {},
+    )? {
+        Scanned::Found(name) => (Some(home.0), name),
+        Scanned::PausedAt(name) => (None, name),
+        Scanned::Missing => return Err(missing()),
+    };
+    Ok(FindNameReply { directory, name })
 }

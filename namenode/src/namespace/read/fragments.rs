@@ -4,7 +4,6 @@
 //! use its bytes, or they are coded.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
 
 use cairn_protocol::ids::{ChunkId, MapId};
 
@@ -89,22 +88,6 @@ pub(crate) fn find(
         run.push(extent);
     }
     Ok(found)
-}
-
-/// Whether a client's copy of this range would merge many extents, and take no more space. Blocks.
-pub(crate) fn is_rewritable(
-    read: &impl Read,
-    file: &InodeRecord,
-    range: &Range<u64>,
-) -> Result<bool, StoreError> {
-    let found = extents::intersecting(read, file, range, SCANNED_MAX)?;
-    let mut sharing = Sharing::new(read)?;
-    for extent in &found {
-        if sharing.movable_chunk(file, extent)?.is_none() {
-            return Ok(false);
-        }
-    }
-    Ok(found.len() >= RUN_EXTENTS_MIN)
 }
 
 /// Finds out whether an extent alone keeps its bytes on the disks.

@@ -14,13 +14,14 @@ mod changes;
 mod extents;
 mod find_name;
 pub(crate) mod fragments;
-mod hidden_state;
 mod key_order;
 mod list;
 mod list_tree;
 mod lock;
 pub(crate) mod mirrors;
+mod names;
 mod paths;
+mod properties;
 mod purge_gain;
 mod purge_order;
 mod purge_survey;
@@ -40,8 +41,9 @@ pub use anonymous::query_anonymously;
 pub use bucket_settings::bucket_settings;
 pub use changes::{Interest, Onlooker};
 pub use find_name::find_name;
-pub use hidden_state::hidden_states;
+pub(crate) use names::{NameSearch, Whereabouts};
 pub use paths::Paths;
+pub use properties::hidden_states;
 pub use purge_gain::PurgeGain;
 pub use purge_order::{PurgeGoal, PurgeOrder};
 pub use purge_survey::PurgeSurvey;
@@ -62,8 +64,8 @@ pub fn query(read: &impl Read, caller: &Caller, kind: &QueryKind) -> Result<Quer
         QueryKind::ListChangedDirectories(query) => {
             snapshots::list_changed(read, caller, query).map(QueryResult::ChangedDirectories)
         }
-        QueryKind::GetDirectorySettings(query) => {
-            snapshots::settings(read, caller, query).map(QueryResult::DirectorySettings)
+        QueryKind::GetProperties(query) => {
+            properties::query(read, caller, query).map(QueryResult::Properties)
         }
         QueryKind::Stat(query) => stat::query(read, caller, query).map(QueryResult::Attributes),
         QueryKind::Access(query) => access::query(read, caller, query).map(QueryResult::Attributes),

@@ -1,5 +1,4 @@
-//! Paths of inodes, for people who look at changes: as the tree is now, or as it was just before what is gone went. An inode knows its
-//! directory and not its name there, so names are looked for, and only so many are looked at: where that is not enough, there is no path.
+//! Paths of inodes as a caller may see them: as the tree is now, or as it was just before a removal.
 
 use std::collections::BTreeMap;
 
@@ -7,6 +6,7 @@ use bytes::Bytes;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::Caller;
 
+use super::names::NameSearch;
 use crate::namespace::permission::{self, EXECUTE, READ};
 use crate::store::{self, Read, StoreError};
 
@@ -33,19 +33,27 @@ pub struct Paths<'a, R: Read> {
     hints: BTreeMap<InodeId, Named>,
     /// Of inodes that were looked for. That of the root is empty.
     known: BTreeMap<InodeId, Option<Vec<u8>>>,
-    looks_left: usize,
+    search: NameSearch,
 }
 
 impl<'a, R: Read> Paths<'a, R> {
-    /// Knows nothing yet.
+    /// For frequent answers: it reads only so many names, and has no path where that is not enough.
     pub fn new(read: &'a R, caller: &'a Caller) -> Self {
+        Self::with(
+            read,
+            caller,
+            NameSearch::limited(LOOKS_MAX, LOOKS_IN_ONE_MAX),
+        )
+    }
+
+    pub(super) fn with(read: &'a R, caller: &'a Caller, search: NameSearch) -> Self {
         let root = (InodeId::ROOT, Some(Vec::new()));
         Self {
             read,
             caller,
             hints: BTreeMap::new(),
             known: [root].into(),
-            looks_left: LOOKS_MAX,
+            search,
         }
     }
 
@@ -119,27 +127,11 @@ impl<'a, R: Read> Paths<'a, R> {
                 return Ok(hint);
             }
         }
-        let directory = InodeId(record.parent);
-        let found = self.look(directory, inode)?;
+        let found = self.search.name_of(self.read, inode, &record)?;
         // One that is open and has no name any more is known by its last one.
-        Ok(found.map(|name| (directory, name)).or(hint))
-    }
-
-    fn look(&mut self, directory: InodeId, inode: InodeId) -> Result<Option<Bytes>, StoreError> {
-        let mut left = self.looks_left.min(LOOKS_IN_ONE_MAX);
-        let before = left;
-        let mut found = None;
-        if left > 0 {
-            store::dirent::scan(self.read, directory, b"", &mut |name, entry| {
-                left -= 1;
-                if entry.inode == inode.0 {
-                    found = Some(Bytes::copy_from_slice(name));
-                }
-                Ok(found.is_none() && left > 0)
-            })?;
-        }
-        self.looks_left -= before - left;
-        Ok(found)
+        Ok(found
+            .map(|(directory, name)| (directory, name.into()))
+            .or(hint))
     }
 }
 

@@ -1,25 +1,22 @@
 //! Lists snapshots, the directories that may have some, and the directories that changed after a snapshot.
 
-use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
-
 use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::limits::PATH_BYTES_MAX;
-use cairn_protocol::messages::common::{Caller, InodeKind, Location};
+use cairn_protocol::messages::common::{Caller, Location};
 use cairn_protocol::messages::snapshot::{
-    ChangedDirectories, DirectorySettings, GetDirectorySettings, ListChangedDirectories,
-    ListSnapshots, ListSnapshottable, SnapshotInfo, SnapshotListing, SnapshottableDirectory,
-    SnapshottableListing,
+    ChangedDirectories, ListChangedDirectories, ListSnapshots, ListSnapshottable, SnapshotInfo,
+    SnapshotListing, SnapshottableDirectory, SnapshottableListing,
 };
 use cairn_protocol::snapshot::{in_slot, live_inode};
 
+use super::names::{NameSearch, Whereabouts};
 use crate::namespace::error::OpError;
+use crate::namespace::inode;
 use crate::namespace::path::{self, Node};
 use crate::namespace::permission::{self, EXECUTE, READ};
 use crate::namespace::snapshot::catalog::require_snapshottable;
 use crate::namespace::snapshot::tree::Trees;
-use crate::namespace::{inode, quota};
 use crate::store::{self, KeyKind, Read, StoreError};
 
 /// Snapshottable directories of one page.
@@ -41,23 +38,6 @@ fn readable_directory(
         return Err(path::failure(ErrorCode::PermissionDenied, location));
     }
     Ok(node)
-}
-
-pub(super) fn settings(
-    read: &impl Read,
-    caller: &Caller,
-    query: &GetDirectorySettings,
-) -> Result<DirectorySettings, OpError> {
-    let Node { id, inode } = readable_directory(read, caller, &query.location)?;
-    let limits = match &inode.quota {
-        Some(limits) => **limits,
-        // Set before level 9. The live row lasts until the directory leaves the trash.
-        None => quota::of(read, InodeId(live_inode(id.0)), &inode)?,
-    };
-    Ok(DirectorySettings {
-        quota: inode.has_quota.then_some(limits),
-        is_trash_exempt: inode.is_trash_exempt,
-    })
 }
 
 pub(super) fn list(
@@ -95,7 +75,7 @@ pub(super) fn list_snapshottable(
     query: ListSnapshottable,
 ) -> Result<SnapshottableListing, OpError> {
     let mut listing = SnapshottableListing::default();
-    let mut names = SubdirectoryNames::default();
+    let mut names = NameSearch::complete();
     store::SNAPSHOTTABLE.scan(
         read,
         InodeId(query.after.saturating_add(1)),
@@ -104,8 +84,11 @@ pub(super) fn list_snapshottable(
             if !listing.more
                 && let Some(record) = store::inode::get(read, id)?
                 && permission::owns(caller, &record)
-                && let Some(path) = names.path_of(read, id)?
+                && let Whereabouts::Path(mut path) = names.locate(read, id)?
             {
+                if path.len() > PATH_BYTES_MAX {
+                    path.clear();
+                }
                 listing.directories.push(SnapshottableDirectory {
                     path,
                     attributes: inode::attributes(id, &record),
@@ -117,55 +100,6 @@ pub(super) fn list_snapshottable(
         },
     )?;
     Ok(listing)
-}
-
-/// The names of subdirectories, by parent. A directory does not know its name, so each parent is read, but only once.
-#[derive(Default)]
-struct SubdirectoryNames(BTreeMap<InodeId, BTreeMap<u64, Vec<u8>>>);
-
-impl SubdirectoryNames {
-    /// `None` in a tree that is being removed; empty if the path is too long.
-    fn path_of(
-        &mut self,
-        read: &impl Read,
-        mut id: InodeId,
-    ) -> Result<Option<Vec<u8>>, StoreError> {
-        let mut path = Vec::new();
-        while id != InodeId::ROOT {
-            let Some(record) = store::inode::get(read, id)?.filter(|it| it.nlink > 0) else {
-                return Ok(None);
-            };
-            let parent = InodeId(record.parent);
-            let Some(name) = self.of(read, parent)?.get(&id.0) else {
-                return Ok(None);
-            };
-            path = [b"/", &name[..], &path].concat();
-            if path.len() > PATH_BYTES_MAX {
-                return Ok(Some(Vec::new()));
-            }
-            id = parent;
-        }
-        Ok(Some(if path.is_empty() { b"/".to_vec() } else { path }))
-    }
-
-    fn of(
-        &mut self,
-        read: &impl Read,
-        parent: InodeId,
-    ) -> Result<&BTreeMap<u64, Vec<u8>>, StoreError> {
-        let unknown = match self.0.entry(parent) {
-            Entry::Occupied(known) => return Ok(known.into_mut()),
-            Entry::Vacant(unknown) => unknown,
-        };
-        let mut names = BTreeMap::new();
-        store::dirent::scan(read, parent, b"", &mut |name, entry| {
-            if entry.kind == InodeKind::Directory as i32 {
-                names.insert(entry.inode, name.to_vec());
-            }
-            Ok(true)
-        })?;
-        Ok(unknown.insert(names))
-    }
 }
 
 /// Every change touches an inode, and the first change after a snapshot keeps that inode. So this reads only the records that were

@@ -18,6 +18,7 @@ use cairn_protocol::messages::trash::{
 };
 use prost::Message;
 
+use super::names::NameSearch;
 use crate::namespace::error::OpError;
 use crate::namespace::path::DEPTH_MAX;
 use crate::namespace::permission::{self, EXECUTE, READ};
@@ -56,7 +57,7 @@ pub fn list_trash(
         wanted,
         searched: request.name.to_lowercase(),
         directories: BTreeMap::new(),
-        subdirectories: BTreeMap::new(),
+        names: NameSearch::complete(),
     };
     let mut page = ListTrashReply {
         retention_ms: trash::retention_ms(&cluster),
@@ -143,13 +144,6 @@ struct Match {
     is_sweeping: bool,
 }
 
-/// The subdirectories that a scan of one directory has found so far.
-#[derive(Default)]
-struct Subdirectories {
-    names: BTreeMap<InodeId, Vec<u8>>,
-    last_name: Vec<u8>,
-}
-
 struct PathFinder<'a, R> {
     read: &'a R,
     caller: &'a Caller,
@@ -159,7 +153,7 @@ struct PathFinder<'a, R> {
     searched: String,
     /// `None` for a directory that lies elsewhere, or that the caller may not see.
     directories: BTreeMap<InodeId, Option<Directory>>,
-    subdirectories: BTreeMap<InodeId, Subdirectories>,
+    names: NameSearch,
 }
 
 impl<R: Read> PathFinder<'_, R> {
@@ -311,7 +305,10 @@ impl<R: Read> PathFinder<'_, R> {
             Some(entry) => Some(entry.name).filter(|name| self.is_on_path(parent, name)),
             // It is being deleted for good.
             None if record.nlink == 0 => None,
-            None if is_below => self.name_in(parent_id, id)?,
+            None if is_below => self
+                .names
+                .name_of(self.read, id, record)?
+                .map(|(_, name)| name),
             None => {
                 let name = self.wanted[parent.depth];
                 let dirent = store::dirent::get(self.read, parent_id, name)?;
@@ -327,21 +324,5 @@ impl<R: Read> PathFinder<'_, R> {
             concerns_caller: is_listed || permission::owns(self.caller, record),
             is_collapsed: parent.is_collapsed || (is_below && is_listed),
         }))
-    }
-
-    /// An inode does not know its name, so this scans the parent: at most once for each page.
-    fn name_in(&mut self, parent: InodeId, id: InodeId) -> Result<Option<Vec<u8>>, StoreError> {
-        let known = self.subdirectories.entry(parent).or_default();
-        if !known.names.contains_key(&id) {
-            let after = known.last_name.clone();
-            store::dirent::scan(self.read, parent, &after, &mut |name, dirent| {
-                if dirent.kind == InodeKind::Directory as i32 {
-                    known.names.insert(InodeId(dirent.inode), name.to_vec());
-                    known.last_name = name.to_vec();
-                }
-                Ok(dirent.inode != id.0)
-            })?;
-        }
-        Ok(known.names.remove(&id))
     }
 }

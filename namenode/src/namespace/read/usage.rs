@@ -10,6 +10,7 @@ use cairn_protocol::messages::quota::{
 use cairn_protocol::snapshot::is_read_only;
 use cairn_protocol::{ErrorCode, level};
 
+use super::names::NameSearch;
 use super::paths::Paths;
 use crate::namespace::error::OpError;
 use crate::namespace::permission::{self, EXECUTE, READ};
@@ -106,7 +107,8 @@ pub(super) fn list_quotas(
         let message = "only the superuser may list all quotas: name a directory";
         return Err(OpError::new(ErrorCode::NotPermitted, message));
     }
-    let (mut directories, mut paths) = (Vec::new(), Paths::new(read, caller));
+    let mut directories = Vec::new();
+    let mut paths = Paths::with(read, caller, NameSearch::complete());
     store::quota::QUOTAS.scan(
         read,
         InodeId(query.after.saturating_add(1)),

@@ -25,8 +25,10 @@ fn send_step(
     position: u64,
     kind: OperationKind,
 ) -> Option<ErrorCode> {
-    let mut step = JournalStep::default();
-    step.position = position;
+    let step = JournalStep {
+        position,
+        ..JournalStep::default()
+    };
     send_expecting(world, session, step, kind)
 }
 

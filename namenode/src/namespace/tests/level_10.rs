@@ -26,11 +26,11 @@ fn limits(
     copies: Option<u32>,
     delay_ms: Option<u64>,
 ) -> BackgroundSettings {
-    let mut limits = BackgroundSettings::default();
-    limits.bandwidth = bandwidth;
-    limits.copies_per_datanode = copies;
-    limits.repair_delay_max_ms = delay_ms;
-    limits
+    BackgroundSettings {
+        bandwidth,
+        copies_per_datanode: copies,
+        repair_delay_max_ms: delay_ms,
+    }
 }
 
 fn set(

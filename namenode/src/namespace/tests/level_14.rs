@@ -50,8 +50,10 @@ fn link(source: &str, target: &str) -> OperationKind {
 
 pub(super) fn record(world: &mut World, path: &str) -> Mirror {
     let _ = run(world, snapshots(path, SnapshotAction::Allow(true)));
-    let mut mirror = Mirror::default();
-    mirror.directory = world.stat(&user(0), path).unwrap().inode;
+    let mut mirror = Mirror {
+        directory: world.stat(&user(0), path).unwrap().inode,
+        ..Mirror::default()
+    };
     (mirror.pair, mirror.path) = (7, path.into());
     mirror
 }

@@ -40,11 +40,12 @@ fn only_sufficient_reports_of_all_datanodes_allow_the_requirement() {
         (None, false),
         (Some(EncryptionKind::None), false),
     ] {
-        let mut report = EncryptionReport::default();
-        report.directories = vec![
-            DirectoryEncryption::new("/a".as_ref(), Some(EncryptionKind::DmCrypt)),
-            DirectoryEncryption::new("/b".as_ref(), kind),
-        ];
+        let report = EncryptionReport {
+            directories: vec![
+                DirectoryEncryption::new("/a".as_ref(), Some(EncryptionKind::DmCrypt)),
+                DirectoryEncryption::new("/b".as_ref(), kind),
+            ],
+        };
         world.command(CommandKind::RecordEncryption(RecordEncryption {
             datanode,
             report,

@@ -2,7 +2,6 @@
 
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::operation::{ChunkGrant, CommitPlace};
-use cairn_protocol::messages::session::SyncRequestExtension;
 use cairn_protocol::{ErrorCode, level};
 use prost::Message;
 
@@ -212,7 +211,4 @@ fn the_formats_are_as_documented() {
         path: vec![2],
     }));
     assert_eq!(shorten.encode_to_vec(), [170, 31, 5, 8, 1, 18, 1, 2]);
-    let mut sync = SyncRequestExtension::default();
-    (sync.appended_version, sync.close_from) = (Some(1), Some(2));
-    assert_eq!(sync.encode_to_vec(), [128, 25, 1, 136, 25, 2]);
 }

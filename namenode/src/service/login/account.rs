@@ -41,7 +41,6 @@ fn unavailable(error: NameServiceError) -> RpcError {
 
 impl NamenodeService {
     pub(super) async fn account(&self, mut identity: Identity) -> Result<Account, LoginError> {
-        let binds_names = self.binds_names()?;
         let bound = match &identity.issuer {
             Some(issuer) => BoundIdentity::new(issuer, &identity.subject),
             None => BoundIdentity::new(KERBEROS, ""),
@@ -50,12 +49,10 @@ impl NamenodeService {
         if !identity.is_superuser {
             let ids = self.login_ids(&identity).await?;
             (bearer.uid, bearer.gid, bearer.groups) = (ids.uid, ids.gid, ids.groups);
-            if binds_names {
-                binding = Some((
-                    self.canonical_name(&identity.user.name, ids.uid).await?,
-                    bound.clone(),
-                ));
-            }
+            binding = Some((
+                self.canonical_name(&identity.user.name, ids.uid).await?,
+                bound.clone(),
+            ));
         }
         for group in &identity.groups {
             match self.claimed_group(&bearer, group).await? {
@@ -73,13 +70,12 @@ impl NamenodeService {
             .unwrap_or(&identity.subject)
             .rsplit('@')
             .next();
-        let mut login = LoginRecord {
+        let login = LoginRecord {
             source: source.unwrap_or_default().to_owned(),
+            subject: Some(bound.subject),
+            dropped_groups: dropped_groups.clone(),
             ..LoginRecord::default()
         };
-        if binds_names {
-            (login.subject, login.dropped_groups) = (Some(bound.subject), dropped_groups.clone());
-        }
         Ok(Account {
             subject: identity.subject,
             user: identity.user.name,
@@ -121,16 +117,9 @@ impl NamenodeService {
         let is_proxy =
             identity.issuer.is_none() && self.logins.providers.proxy_user(user).is_some();
         if (self.is_system(ids.uid) || ids.gid == 0) && !identity.user.is_explicit && !is_proxy {
-            if self.binds_names()? {
-                return Err(unfit(
-                    "it is a system account, and no rule spells out its name",
-                ));
-            }
-            tracing::warn!(
-                user,
-                subject,
-                "from level 15, a login to this system account needs a rule that spells out its name"
-            );
+            return Err(unfit(
+                "it is a system account, and no rule spells out its name",
+            ));
         }
         Ok(ids)
     }
@@ -170,15 +159,7 @@ impl NamenodeService {
             }
             _ => return Ok(Ok(gid)),
         };
-        if self.binds_names()? {
-            return Ok(Err(reason));
-        }
-        tracing::warn!(
-            group = group.name,
-            reason,
-            "from level 15, logins drop this group"
-        );
-        Ok(Ok(gid))
+        Ok(Err(reason))
     }
 
     /// One name for all that the name service resolves to `uid`, such as `Ada` and `ada@corp`.

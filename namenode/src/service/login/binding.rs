@@ -1,22 +1,21 @@
 //! Binds a user name to the first person who logs in under it, and lets the superuser change that
 //! (ADR 44).
 
+use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::binding::{
     BoundIdentity, KERBEROS, ListBindingsReply, ListBindingsRequest, SetBindingReply,
     SetBindingRequest,
 };
 use cairn_protocol::names::check_name;
 use cairn_protocol::rpc::{Reply, Request, RpcError};
-use cairn_protocol::{ErrorCode, level};
 
 use super::LoginError;
 use super::account::Account;
 use crate::namespace::command::{CommandKind, SetBinding};
-use crate::namespace::require_level;
 use crate::service::principal::Principal;
 use crate::service::tokens::{check_not_gateway_token, check_proved};
 use crate::service::{NamenodeService, internal};
-use crate::store::{Read, TOKENS_OF_USER, binding};
+use crate::store::{TOKENS_OF_USER, binding};
 
 const SUBJECT_BYTES_MAX: usize = 1024;
 const IDENTITIES_MAX: usize = 32;
@@ -137,9 +136,7 @@ impl NamenodeService {
 
     async fn require_bindings(&self) -> Result<(), RpcError> {
         self.group.require_leader()?;
-        self.group.linearize().await?;
-        let cluster = self.group.state().store().snapshot().cluster_record();
-        Ok(require_level(&cluster.map_err(internal)?, level::V0_4)?)
+        self.group.linearize().await
     }
 
     pub(in crate::service) async fn list_bindings(
@@ -151,9 +148,10 @@ impl NamenodeService {
         self.require_superuser(principal, caller, "list bindings")
             .await?;
         self.require_bindings().await?;
-        let mut reply = ListBindingsReply::default();
-        reply.bindings = binding::page(&self.group.state().store().snapshot(), &after, PAGE_BYTES)
-            .map_err(internal)?;
+        let reply = ListBindingsReply {
+            bindings: binding::page(&self.group.state().store().snapshot(), &after, PAGE_BYTES)
+                .map_err(internal)?,
+        };
         Ok(Reply::new(&reply))
     }
 

@@ -12,23 +12,19 @@ use std::time::Duration;
 
 use cairn_identity::oidc::SignIn;
 use cairn_identity::{CREDENTIAL_BYTES_MAX, Identity, IdentityError, Kerberos, Providers};
-use cairn_protocol::extension::Extended;
+use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::login::{
-    Credential, IssuerInfo, LoginGrant, LoginMethods, LoginMethodsExtension, LoginRequest,
-    RelayReply, RelayRequest,
+    Credential, IssuerInfo, LoginGrant, LoginMethods, LoginRequest, RelayReply, RelayRequest,
 };
 use cairn_protocol::net::{Proof, Role};
 use cairn_protocol::rpc::{Peer, Reply, Request, RpcError};
-use cairn_protocol::{ErrorCode, level};
 use futures::future::join_all;
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use super::{NamenodeService, internal};
+use super::NamenodeService;
 use crate::config::NamenodeConfig;
-use crate::namespace::require_level;
-use crate::store::Read;
 
 /// The label of the token that a user's further machines share. A logout leaves it valid.
 pub(super) const SHARED_CLIENT: &str = "*";
@@ -122,8 +118,7 @@ impl NamenodeService {
                 methods.auth_to_local = kerberos.settings().auth_to_local.clone();
             }
         }
-        let mut extension = LoginMethodsExtension::default();
-        extension.separates_groups = self.separates_groups()?;
+        methods.separates_groups = self.separates_groups();
         for issuer in self.logins.providers.offering(SignIn::Dfs) {
             // An issuer that has never answered is listed, so that the client reports why.
             if issuer
@@ -132,7 +127,7 @@ impl NamenodeService {
             {
                 let settings = issuer.settings().clone();
                 if settings.client_secret_file.is_some() {
-                    extension.relayed_issuers.push(settings.issuer.clone());
+                    methods.relayed_issuers.push(settings.issuer.clone());
                 }
                 methods.issuers.push(IssuerInfo {
                     url: settings.issuer,
@@ -142,19 +137,13 @@ impl NamenodeService {
                 });
             }
         }
-        Ok(Reply::new(&Extended::new(methods, extension)))
-    }
-
-    /// Whether the rules of ADR 44 apply.
-    fn binds_names(&self) -> Result<bool, RpcError> {
-        let current = self.group.state().store().snapshot().feature_level();
-        Ok(current.map_err(internal)? >= level::V0_4)
+        Ok(Reply::new(&methods))
     }
 
     /// Whether groups of the name table can have members, and so differ from private groups.
-    pub(super) fn separates_groups(&self) -> Result<bool, RpcError> {
+    pub(super) fn separates_groups(&self) -> bool {
         let mut issuers = self.logins.providers.issuers().iter();
-        Ok(issuers.any(|it| it.settings().groups_claim.is_some()) && self.binds_names()?)
+        issuers.any(|it| it.settings().groups_claim.is_some())
     }
 
     pub(super) async fn relay_to_issuer(&self, request: Request) -> Result<Reply, RpcError> {
@@ -199,8 +188,6 @@ impl NamenodeService {
             return Err(RpcError::new(ErrorCode::InvalidArgument, message));
         }
         self.group.require_leader()?;
-        let cluster = self.group.state().store().snapshot().cluster_record();
-        require_level(&cluster.map_err(internal)?, level::IDENTITY)?;
         match self.try_login(peer, request).await {
             Ok(grant) => Ok(Reply::new(&grant)),
             Err(LoginError::Failed(error)) => Err(error),

@@ -10,13 +10,13 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::{InodeId, SessionId};
 use cairn_protocol::limits::{SHARE_DIRECTORIES_MAX, SHARED_COOLDOWN, SHARED_REVOKE_DELAY};
 use cairn_protocol::messages::caching::{RecallsRequest, ShareReply, ShareRequest};
 use cairn_protocol::messages::common::Caller;
 use cairn_protocol::messages::operation::OperationKind;
 use cairn_protocol::rpc::{Reply, Request, RpcError};
-use cairn_protocol::{ErrorCode, level};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
@@ -27,8 +27,8 @@ use super::principal::Principal;
 use super::{NamenodeService, internal, recall};
 use crate::consensus::{Proposed, ReadMark};
 use crate::namespace::command::{Clearance, ClientCommand, CommandKind};
-use crate::namespace::{check_reach, is_shareable, require_level};
-use crate::store::{Read, SESSIONS, inode};
+use crate::namespace::{check_reach, is_shareable};
+use crate::store::{SESSIONS, inode};
 
 pub(super) struct Sharing {
     /// Of the last term in which this namenode led. Never held across an await.
@@ -93,17 +93,15 @@ impl NamenodeService {
         let term = self.group.require_leader()?;
         if holders.term != term {
             let mut unconfirmed = BTreeSet::new();
-            if self.has_level(level::SCALE)? {
-                let store = self.group.state().store();
-                SESSIONS
-                    .scan(&store.snapshot(), SessionId(0), &mut |id, record| {
-                        if !record.ended && record.shared_round > 0 {
-                            unconfirmed.insert(id.0);
-                        }
-                        Ok(true)
-                    })
-                    .map_err(internal)?;
-            }
+            let store = self.group.state().store();
+            SESSIONS
+                .scan(&store.snapshot(), SessionId(0), &mut |id, record| {
+                    if !record.ended && record.shared_round > 0 {
+                        unconfirmed.insert(id.0);
+                    }
+                    Ok(true)
+                })
+                .map_err(internal)?;
             *holders = Holders::new(term, unconfirmed);
         }
         Ok(holders)
@@ -241,7 +239,6 @@ impl NamenodeService {
         self.check_session(principal, id)?;
         let store = self.group.state().store();
         let snapshot = store.snapshot();
-        require_level(&snapshot.cluster_record().map_err(internal)?, level::SCALE)?;
         match SESSIONS
             .get(&snapshot, SessionId(id))
             .map_err(internal)?

@@ -8,13 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use cairn_protocol::extension::Extended;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::limits::HEADER_BYTES_MAX;
-use cairn_protocol::messages::caching::{
-    ChangedRange, SubscribeReply, SubscribeReplyExtension, SubscribeRequest,
-    SubscribeRequestExtension,
-};
+use cairn_protocol::messages::caching::{ChangedRange, SubscribeReply, SubscribeRequest};
 use cairn_protocol::messages::common::{Attributes, Caller, Location};
 use cairn_protocol::messages::feed::ChangesReply;
 use cairn_protocol::messages::query::{QueryKind, QueryResult, Stat};
@@ -98,8 +94,7 @@ impl NamenodeService {
         principal: &Principal,
         request: Request,
     ) -> Result<Reply, RpcError> {
-        let request: Extended<SubscribeRequest, SubscribeRequestExtension> = request.decode()?;
-        let (request, extension) = (request.base, request.extension);
+        let request: SubscribeRequest = request.decode()?;
         let (caller, handles) = self
             .caller_and_handles(principal, request.caller.clone())
             .await?;
@@ -116,7 +111,7 @@ impl NamenodeService {
         let unknown = || Ok(Reply::new(&SubscribeReply::default()));
         let poll =
             self.current_router()
-                .poll(feed, principal.owner(), &request, &extension.batched)?;
+                .poll(feed, principal.owner(), &request, &request.batched)?;
         let Some(Poll { id, missed, woken }) = poll else {
             return unknown();
         };
@@ -168,8 +163,8 @@ impl NamenodeService {
         if changes.lost {
             self.router().remove(id);
         }
-        let mut pushed = SubscribeReplyExtension::default();
-        if extension.with_attributes && changes.encoded_len() < HEADER_BYTES_MAX / 2 {
+        let mut pushed = SubscribeReply::default();
+        if request.with_attributes && changes.encoded_len() < HEADER_BYTES_MAX / 2 {
             // Without a session, the subscriber's own delegations hide an inode too.
             let caller = Caller {
                 session: 0,
@@ -189,8 +184,9 @@ impl NamenodeService {
         let reply = SubscribeReply {
             subscription: id,
             changes,
+            ..pushed
         };
-        Ok(Reply::new(&Extended::new(reply, pushed)))
+        Ok(Reply::new(&reply))
     }
 
     /// `None` if the inode is delegated, or if the caller could not stat it without a handle.

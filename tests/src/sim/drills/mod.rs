@@ -46,7 +46,8 @@ pub(crate) struct Drills {
 }
 
 impl Drills {
-    /// Draws drills that begin within `window`. A cluster that is to be upgraded is founded at the first level.
+    /// Draws drills that begin within `window`. A cluster that is to be upgraded is founded at the first
+    /// level, from which its leader raises it to the floor.
     pub(crate) fn draw(rng: &mut StdRng, options: &mut Options, window: Duration) -> Self {
         // Three namenodes tolerate one that is unsound or being replaced.
         let unsound = (!options.spare).then(|| rng.random_range(0..3));

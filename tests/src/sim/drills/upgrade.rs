@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use cairn_client::{ClusterConfig, FileSystem};
-use cairn_daemon::disk::Disk;
 use cairn_namenode::store::{Read, Store};
 use cairn_protocol::ids::ChunkId;
 use cairn_protocol::level;
@@ -68,10 +67,6 @@ impl Upgrade {
         }
         self.next_check = now + CHECK_EVERY;
         if self.done.is_none() {
-            for machine in &cluster.datanodes {
-                let has_journal = machine.disk.exists("/volume-0/JOURNAL".as_ref())?;
-                ensure!(!has_journal, "a datanode has a journal at the first level");
-            }
             let done = self.done.insert(Rc::default()).clone();
             let (config, trace) = (cluster.client_config("upgrader"), cluster.trace.clone());
             let pause = self.pause;
@@ -147,8 +142,6 @@ impl Upgrade {
 
 async fn operate(config: &ClusterConfig, pause: Duration, trace: &Trace) -> anyhow::Result<()> {
     let fs = insist(async || FileSystem::connect(config.clone()).await).await;
-    let early = fs.begin_backup().await;
-    ensure!(early.is_err(), "a backup began at the first level");
     insist(async || fs.raise_level(level::SUPPORTED).await).await;
     trace.event("the level is raised");
     let backup = insist(async || fs.begin_backup().await).await.backup;

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use cairn_client::{FileSystem, TrashFilter, WriteOptions};
+use cairn_client::{FileSystem, WriteOptions};
 use rand::Rng;
 
 use super::stage::Stage;
@@ -58,8 +58,9 @@ pub(super) fn run(stage: &mut Stage) -> Result<()> {
     stage.act(|fs| async move {
         let holds = fs.status_summary().await?.holds;
         ensure!(holds.is_empty(), "holds never end: {holds:?}");
-        let restored = fs.restore_trash("/c0/last", TrashFilter::default(), None);
-        ensure!(restored.await.is_err(), "the trash never expires");
+        let report = fs.restore_trash("/c0/last", &Default::default()).await;
+        let is_restored = report.is_ok_and(|it| !it.restored.is_empty());
+        ensure!(!is_restored, "the trash never expires");
         Ok(())
     })?;
     stage.finish()
@@ -94,7 +95,7 @@ fn disturb(stage: &mut Stage, round: u64) -> Result<()> {
 }
 
 async fn check(fs: &FileSystem, path: &str, bytes: &[u8]) -> Result<()> {
-    fs.restore_trash(path, TrashFilter::default(), None).await?;
+    fs.restore_trash(path, &Default::default()).await?;
     ensure!(fs.read_file(path).await? == bytes, "it has other bytes");
     let status = fs.status_summary().await?;
     let mut holds = status.holds.iter();

@@ -260,9 +260,6 @@ async fn lie_in_commits(
     };
     liar.lie("a commit at an epoch that is over", commit(loot, old))
         .await?;
-    if fs.feature_level() < cairn_protocol::level::V0_5 {
-        return Ok(());
-    }
     liar.lie("an overwrite that no replica can sync", commit(loot, own))
         .await
 }

@@ -12,7 +12,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use cairn_client::{ClusterReport, FileSystem, WriteOptions, verdict_with_background};
+use cairn_client::{ClusterReport, FileSystem, Health, WriteOptions};
 use cairn_protocol::net::firewall::{self, Rule};
 use rand::Rng;
 use rand::seq::{IndexedRandom, SliceRandom};
@@ -389,7 +389,7 @@ fn check_status(stage: &mut Stage, sick: Vec<(String, bool)>) -> anyhow::Result<
             let report = in_time("the status", fs.cluster_report(Vec::new())).await?;
             let (accused, text) = (
                 accused(&report),
-                verdict_with_background(&report.status, report.background.as_ref()).text,
+                Health::of(&report.status, report.background.as_ref()).summary(),
             );
             let is_right = sick
                 .iter()
@@ -419,9 +419,9 @@ pub(super) fn all_datanodes_fail(stage: &mut Stage) -> anyhow::Result<()> {
         );
         sleep(Duration::from_secs(15)).await;
         let report = fs.cluster_report(Vec::new()).await?;
-        let text = verdict_with_background(&report.status, report.background.as_ref()).text;
+        let text = Health::of(&report.status, report.background.as_ref()).summary();
         ensure!(report.status.datanodes.iter().all(|it| it.alive), "{text}");
-        ensure!(text.contains("none of them is excluded"), "{text}");
+        ensure!(text.contains("Most datanodes fail probes"), "{text}");
         Ok(())
     })?;
     for index in 0..all.len() {

@@ -12,9 +12,6 @@ const SNAPSHOTS_MAX: usize = 3;
 impl Worker {
     pub(super) async fn snapshot(&mut self, fs: &FileSystem) {
         let model = self.models.clients.borrow()[self.index].clone();
-        if fs.feature_level() < level::SNAPSHOTS {
-            return;
-        }
         let chosen = self.rng.random_range(0..SNAPSHOTS_MAX);
         if chosen < model.snapshots.len() {
             let (name, _) = self.models.clients.borrow_mut()[self.index]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cairn_client::{FileSystem, TrashFilter};
+use cairn_client::FileSystem;
 use cairn_protocol::{ErrorCode, level};
 use rand::Rng;
 use tokio::time::{Instant, sleep};
@@ -43,7 +43,7 @@ impl Worker {
         let trusts_the_date = fs.feature_level() < level::V0_6;
         sleep(Duration::from_millis(self.rng.random_range(0..1000))).await;
         let what = format!("restore {path}");
-        let result = match fs.restore_trash(path, TrashFilter::default(), None).await {
+        let result = match fs.restore_trash(path, &Default::default()).await {
             Ok(report) => match report.errors.into_iter().next() {
                 Some(error) => Err(error),
                 None => Ok(report.restored),

@@ -6,7 +6,6 @@ use anyhow::ensure;
 use cairn_client::ConversionState::{Blocked, Done, Pending, Skipped};
 use cairn_client::{
     AttributeChange, Caller, CopyOptions, ErrorCode, RenameMode, StorageClass, StoragePolicy,
-    TrashFilter,
 };
 use cairn_protocol::messages::admin::DatanodeAdminState::Decommissioning;
 use cairn_tests::harness::{ClusterOptions, content};
@@ -204,7 +203,7 @@ async fn separate_interleaved_files(count: usize, length: usize) {
         .await;
     archive.settle().await;
     let chunks = archive.cluster.chunks().await.unwrap();
-    fs.restore_trash("/t/a/50", TrashFilter::default(), None)
+    fs.restore_trash("/t/a/50", &Default::default())
         .await
         .unwrap();
     archive.set("/t/a", "rs-3-2").await;

@@ -1,7 +1,7 @@
 //! What data survives through outages and procedures (ADR 40). The tests run on replicas and on stripes.
 
 use anyhow::ensure;
-use cairn_client::{ErrorCode, Safety, verdict_with_background};
+use cairn_client::{ErrorCode, Health, Severity};
 use cairn_protocol::messages::admin::DatanodeAdminState::{
     Decommissioned, Decommissioning, InService, Maintenance,
 };
@@ -46,16 +46,17 @@ impl Archive {
         .await;
     }
 
-    async fn wait_verdict(&self, safety: Safety, part: &str) -> String {
+    async fn wait_verdict(&self, severity: Severity, part: &str) -> String {
         let mut text = String::new();
         self.until(async || {
             let report = self.fs.cluster_report(Vec::new()).await?;
-            let verdict = verdict_with_background(&report.status, report.background.as_ref());
+            let health = Health::of(&report.status, report.background.as_ref());
+            text = health.summary();
+            text.extend(health.findings.iter().map(|it| format!(" {}", it.advice)));
             ensure!(
-                verdict.safety == safety && verdict.text.contains(part),
-                "{verdict:?}"
+                health.severity() == severity && text.contains(part),
+                "{health:?}"
             );
-            text = verdict.text;
             Ok(())
         })
         .await;
@@ -109,7 +110,7 @@ async fn data_on_one_host_is_at_risk_and_spreads_without_a_copy_when_the_others_
         archive.lose(0).await;
         archive.lose(1).await;
         archive
-            .wait_verdict(Safety::Warned, "1 chunk is at risk")
+            .wait_verdict(Severity::Warning, "1 chunk is at risk")
             .await;
         archive.start_datanode(0).await;
         archive.start_datanode(1).await;
@@ -123,7 +124,7 @@ async fn data_on_one_host_is_at_risk_and_spreads_without_a_copy_when_the_others_
             assert!(old.all(|it| record.replicas.contains(it)), "{record:?}");
         }
         archive
-            .wait_verdict(Safety::Safe, "but not of a rack")
+            .wait_verdict(Severity::Notice, "but not of a rack")
             .await;
         for index in 2..5 {
             archive.cluster.kill_datanode(index).await;
@@ -143,7 +144,7 @@ async fn replaced_replicas_make_lost_data_readable_again_even_during_a_pause() {
             archive.cluster.kill_datanode(index).await;
         }
         let advice = archive
-            .wait_verdict(Safety::Bad, "start the 5 dead datanodes")
+            .wait_verdict(Severity::Error, "Start the 5 dead datanodes")
             .await;
         assert!(
             !advice.contains("delete") && !advice.contains("forget"),
@@ -157,7 +158,7 @@ async fn replaced_replicas_make_lost_data_readable_again_even_during_a_pause() {
         archive.start_datanode(0).await;
         archive.start_datanode(1).await;
         archive
-            .wait_verdict(Safety::Warned, "All data can be read")
+            .wait_verdict(Severity::Warning, "All data can be read")
             .await;
         archive.check().await;
     })
@@ -249,7 +250,7 @@ async fn ok_to_stop_counts_a_datanode_that_has_just_died() {
         );
         archive
             .wait_verdict(
-                Safety::Warned,
+                Severity::Warning,
                 "survives the loss of 1 more datanode or 1 host",
             )
             .await;
@@ -339,7 +340,9 @@ async fn a_decommissioned_datanode_that_returns_with_needed_data_is_decommission
         for index in 1 + usize::from(is_coded)..5 {
             archive.cluster.kill_datanode(index).await;
         }
-        archive.wait_verdict(Safety::Bad, "DATA UNAVAILABLE").await;
+        archive
+            .wait_verdict(Severity::Error, "DATA UNAVAILABLE")
+            .await;
         let forgotten = archive
             .fs
             .forget_datanode(archive.cluster.datanode_id(0).unwrap())
@@ -359,7 +362,7 @@ async fn an_emptied_volume_stops_counting_and_its_datanode_is_unready_after_a_re
         archive.fs.set_paused(true).await.unwrap();
         let (_, file) = archive.cluster.data_files(0).unwrap().pop_first().unwrap();
         std::fs::remove_dir_all(file.ancestors().nth(2).unwrap()).unwrap();
-        archive.wait_verdict(Safety::Warned, "has failed").await;
+        archive.wait_verdict(Severity::Warning, "has failed").await;
         assert!(
             archive
                 .risks_of_stopping(&[1, 2])

@@ -177,7 +177,7 @@ async fn the_trash_and_snapshots_keep_a_tree_independently() {
     fs.remove_tree("/d/tree").await.unwrap();
     fs.create_snapshot("/d", "deleted").await.unwrap();
     let report = fs
-        .restore_trash("/d/tree", everything(), None)
+        .restore_trash("/d/tree", &Default::default())
         .await
         .unwrap();
     assert!(report.errors.is_empty(), "{:?}", report.errors);

@@ -58,13 +58,25 @@ async fn a_restored_tree_equals_the_snapshot_and_shares_its_data() {
         .await
         .unwrap();
     assert!(report.failures.is_empty(), "{report:?}");
-    assert_eq!((report.unchanged, report.removed), (1, 0));
+    assert_eq!(
+        (
+            report.unchanged,
+            report.count(cairn_client::SnapshotRestoreAction::Deleted)
+        ),
+        (1, 0)
+    );
     fs.stat("/d/new").await.unwrap();
     let report = fs
         .restore_snapshot("/d/.snapshot/s", b"/d", DELETE)
         .await
         .unwrap();
-    assert_eq!((report.failures.len(), report.removed), (0, 1));
+    assert_eq!(
+        (
+            report.failures.len(),
+            report.count(cairn_client::SnapshotRestoreAction::Deleted)
+        ),
+        (0, 1)
+    );
     assert_same(&fs, "/d/.snapshot/s", "/d").await;
     fs.restore_snapshot("/d/.snapshot/s", b"/elsewhere", KEEP)
         .await
@@ -109,13 +121,19 @@ async fn a_user_restores_only_what_they_could_read() {
         .restore_snapshot("/d/.snapshot/s", b"/tmp/mine", KEEP)
         .await
         .unwrap();
-    assert_eq!((again.restored, again.unchanged), (0, 1));
+    assert_eq!((again.restored(), again.unchanged), (0, 1));
     put(&fs, "/tmp/mine/extra", 3, 10).await;
     let failed = user
         .restore_snapshot("/d/.snapshot/s", b"/tmp/mine", DELETE)
         .await
         .unwrap();
-    assert_eq!((failed.failures.len(), failed.removed), (1, 0));
+    assert_eq!(
+        (
+            failed.failures.len(),
+            failed.count(cairn_client::SnapshotRestoreAction::Deleted)
+        ),
+        (1, 0)
+    );
     let live = user.restore_snapshot("/d/public", b"/tmp/f", KEEP).await;
     assert_eq!(live.unwrap_err().code(), ErrorCode::InvalidArgument);
 }
@@ -142,7 +160,7 @@ async fn a_restore_makes_missing_parents_and_touches_nothing_but_its_target() {
 
     fs.unlink("/d/sub").await.unwrap();
     let report = fs.restore_snapshot(file, b"/d/sub/deep/f", KEEP).await;
-    assert_eq!(report.unwrap().restored, 3);
+    assert_eq!(report.unwrap().restored(), 3);
     assert_same(&fs, "/d/.snapshot/s/sub", "/d/sub").await;
 
     let mode = fs.mkdir("/tmp", 0o777).await.unwrap().mode;
@@ -165,7 +183,7 @@ async fn restore(
     options: SnapshotRestoreOptions,
 ) -> SnapshotRestoreLog {
     let (source, target) = (format!("/d/.snapshot/s{below}"), format!("/d{below}"));
-    fs.restore_snapshot_logged(source, target.as_bytes(), options)
+    fs.restore_snapshot(source, target.as_bytes(), options)
         .await
         .unwrap()
 }

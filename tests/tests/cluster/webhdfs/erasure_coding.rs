@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use cairn_client::{Layout, StorageClass, StoragePolicy};
-use cairn_protocol::level;
-use cairn_tests::harness::{ClusterOptions, MiniCluster};
+use cairn_tests::harness::MiniCluster;
 use reqwest::Method;
 use serde_json::{Value, json};
 
@@ -91,25 +90,6 @@ async fn changing_the_code_keeps_the_class_and_the_delay() {
     assert_eq!(own("/a/b").await, None);
     web.post("/a?op=UNSETECPOLICY").await;
     assert_eq!(own("/a").await, on_hdd("replicated"));
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn before_the_upgrade_only_replication_can_be_set() {
-    let options = ClusterOptions {
-        founding_level: level::HADOOP,
-        ..options()
-    };
-    let cluster = MiniCluster::start(options).await.unwrap();
-    let web = Web::new(&cluster);
-    assert!(listed(&web).await.is_empty());
-    web.put("/?op=SETECPOLICY&ecpolicy=replication").await;
-    assert_eq!(web.get("/?op=GETECPOLICY").await, json!(null));
-    web.post("/?op=UNSETECPOLICY").await;
-    let set = "/?op=SETECPOLICY&ecpolicy=RS-6-3-1024k";
-    let message = web
-        .refused(Method::PUT, set, 400, "HadoopIllegalArgumentException")
-        .await;
-    assert!(message.contains("dfs admin upgrade"), "{message}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -2,8 +2,8 @@
 
 use cairn_accounts::Accounts;
 use cairn_client::{AttributeChange, FileSystem};
+use cairn_protocol::ErrorCode;
 use cairn_protocol::names::UNREGISTERED_ID;
-use cairn_protocol::{ErrorCode, level};
 use cairn_tests::harness::{ClusterOptions, MiniCluster};
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -144,25 +144,6 @@ async fn the_table_refuses_invalid_names_and_accounts_of_the_namenode() {
         .refused(Method::GET, "/?op=LISTSTATUS", 401, "SecurityException")
         .await;
     assert!(message.contains("`..` cannot be added"), "{message}");
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn below_level_4_an_unknown_name_is_refused() {
-    let (cluster, fs) = start(ClusterOptions {
-        founding_level: level::DELEGATIONS,
-        ..options()
-    })
-    .await;
-    let web = Web::new(&cluster).user("jovyan_x");
-    let message = web
-        .refused(Method::GET, "/?op=LISTSTATUS", 401, "SecurityException")
-        .await;
-    let expected = "no user `jovyan_x` on this machine; other names need feature level 4";
-    assert!(message.contains(expected), "{message}");
-    let local = Web::new(&cluster).user("nobody");
-    local.put("/tmp/old?op=MKDIRS").await;
-    fs.raise_level(level::HDFS).await.unwrap();
-    web.put("/tmp/new?op=MKDIRS").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -35,7 +35,6 @@ fn run(test: &str) {
         .current_dir(repository("tests/tests/e2e/identity/python"))
         .envs(python_variables())
         .env("DFS", binary())
-        .envs(std::env::var_os("CAIRN_RELEASES").map(|it| ("RELEASES", it)))
         .env("TOOLS", serde_json::to_string(&tools).expect("JSON"))
         .env_remove("PYTHONOPTIMIZE")
         .status();
@@ -45,20 +44,8 @@ fn run(test: &str) {
 mod upgrade {
     #[test]
     #[ignore = "needs the program of a release: make test-upgrade"]
-    fn a_cluster_of_0_3_0_keeps_its_logins() {
-        super::run("released.Released.test_0_3_0");
-    }
-
-    #[test]
-    #[ignore = "needs the program of a release: make test-upgrade"]
-    fn a_cluster_of_0_4_0_keeps_its_logins() {
-        super::run("released.Released.test_0_4_0");
-    }
-
-    #[test]
-    #[ignore = "needs the program of a release: make test-upgrade"]
-    fn a_cluster_of_0_5_0_keeps_its_logins() {
-        super::run("released.Released.test_0_5_0");
+    fn the_last_release_keeps_its_logins() {
+        super::run("released.Released");
     }
 }
 

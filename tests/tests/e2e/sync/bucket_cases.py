@@ -1,13 +1,10 @@
 """What S3 shows of a mirrored bucket."""
 
 import json
-import os
 import re
 import subprocess
-from unittest import mock
 
-from cairn_rig import eventually, free_port
-from lost_cases import lose
+from cairn_rig import free_port
 from rig import Case, Cluster, attempt, changes, dfs, summary
 
 CORS = (
@@ -70,8 +67,8 @@ class Buckets(Case):
         a.dfs("cp", "-a", "/buckets/synced", "/buckets/copied")
         self.assertIn("x-amz-meta-key: 1234", s3(a, "copied/a/c", "-I"))
         a.dfs("chmod", "777", "/buckets")
-        done = attempt("--user=1234", "sync", pair[1], a.url("/buckets/users"))
-        self.assertIn("S3 metadata not preserved", done.stderr)
+        attempt("--user=1234", "sync", pair[1], a.url("/buckets/users"))
+        self.assertIn("x-amz-meta-key: 1234", s3(a, "users/a/c", "-I"))
 
     def test_rules_that_a_rename_has_ended_are_not_carried(self):
         a, b = self.clusters()
@@ -82,23 +79,3 @@ class Buckets(Case):
         a.dfs("mv", "/buckets/west", "/buckets/other")
         dfs("mirror", "run", *pair)
         self.assertIn("NoSuchCORS", s3(b, "other?cors="))
-
-    def test_a_mirror_of_0_3_0_gets_its_metadata_after_the_upgrade(self):
-        pair = ["cairn://a/buckets/west", "cairn://b/buckets/east"]
-        with mock.patch("rig.DFS", f"{os.environ['CAIRN_RELEASES']}/53da619b/dfs"):
-            a, b = self.clusters()
-            dfs("mirror", "init", *pair)
-            dfs("mirror", "run", *pair)
-            dfs("sync", pair[0], "cairn://b/copy")
-            lose(b, "/buckets/east")
-        self.assertIn("below feature level 15", attempt("mirror", "run", *pair, check=True).stderr)
-        self.assertEqual(s3(b, "east/a/b/c"), "hello")
-        as_user = {"env": {"CAIRN_USER": "1000"}, "check": False}
-        found = summary("sync", "--timeout=2s", "--dry-run", pair[0], "cairn://b/copy", **as_user)
-        self.assertEqual(found["replaced"], 2)
-        for cluster in (a, b):
-            cluster.kill()
-            cluster.start()
-            eventually(lambda it=cluster: attempt("admin", "upgrade", env=it.env).returncode == 0)
-        self.assertEqual(summary("mirror", "run", *pair)["bytes"], 0)
-        self.assertEqual(view(b, "east"), view(a, "west"))

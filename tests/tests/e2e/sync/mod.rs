@@ -64,14 +64,6 @@ fn run(class: &str, case: &str, needs: Needs) {
     assert!(status.expect("run Python").success());
 }
 
-pub(crate) fn upgrade_a_mirror() {
-    run(
-        "bucket_cases.Buckets",
-        "a_mirror_of_0_3_0_gets_its_metadata_after_the_upgrade",
-        Needs::Nothing,
-    );
-}
-
 macro_rules! cases {
     ($class:literal, $needs:ident: $($name:ident,)*) => {
         $(#[test]

@@ -12,7 +12,7 @@ from pathlib import Path
 import cairn_rig as rig
 
 DFS, WORK = os.environ["DFS"], Path(os.environ["WORK"])
-OLD_DFS = os.environ.get("CAIRN_RELEASES", "") + "/53da619b/dfs"
+OLD_DFS = os.environ.get("RELEASED")
 ADDRESSES = [f"127.0.0.1:{rig.free_port()}" for _ in range(3)]
 HTTP = rig.free_port()
 ENV = {"PATH": os.environ["PATH"], "HOME": str(WORK), "CAIRN_CLUSTER": ",".join(ADDRESSES)}

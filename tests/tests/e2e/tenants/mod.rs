@@ -33,7 +33,7 @@ mod long {
 mod upgrade {
     #[test]
     #[ignore = "needs the program of a release: make test-upgrade"]
-    fn a_cluster_of_0_3_0_has_clients_that_wait_for_a_limit() {
+    fn the_last_release_has_clients_that_wait_for_a_limit() {
         super::run("limits.ReleasedClient");
     }
 }

@@ -7,7 +7,6 @@ use anyhow::{Result, ensure};
 use cairn_protocol::Method;
 use cairn_protocol::messages::maintenance::SetBackgroundSettingsRequest;
 use cairn_protocol::messages::margin::{OkToStopRequest, StopAssessment};
-use cairn_protocol::method::MethodExtension;
 use tokio::time::{Instant, sleep};
 
 use super::movement::{check_placement, job, measure, wait_idle};
@@ -118,10 +117,7 @@ async fn ok_to_stop(
     request.datanodes = stopping.clone().map(|it| it.id).collect();
     link.timeout = cluster.options.timeout();
     let started = Instant::now();
-    let answer: StopAssessment = link
-        .call(MethodExtension::OkToStop, &request)
-        .await?
-        .decode()?;
+    let answer: StopAssessment = link.call(Method::OkToStop, &request).await?.decode()?;
     ensure!(
         answer.risks.is_empty() == is_safe,
         "the datanodes' replicas contradict the leader's risks for {name}: {:?}",

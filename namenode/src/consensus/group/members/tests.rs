@@ -8,11 +8,13 @@ use cairn_daemon::disk::RealDisk;
 use cairn_protocol::rpc::{ConnectionOptions, Hello, Peers};
 
 use super::*;
+use crate::config::FoundingSettings;
 use crate::consensus::group::{GroupOptions, GroupParts};
 use crate::consensus::log_store::{LogOptions, LogStore};
 use crate::consensus::room::RoomOptions;
 use crate::consensus::state::State;
 use crate::consensus::types::{Membership, Payload};
+use crate::namespace::command::{CommandKind, FoundCluster};
 use crate::store::StoreOptions;
 
 const OWN: NodeId = 1;
@@ -39,6 +41,14 @@ async fn leader(directory: &std::path::Path, tasks: &Tasks) -> Group {
     let founding = BTreeMap::from([(OWN, nowhere())]);
     group.initialize(founding).await.unwrap();
     let mut leadership = group.leadership();
+    leadership.wait_for(|now| now.is_established).await.unwrap();
+    let found = CommandKind::FoundCluster(FoundCluster {
+        cluster_id: vec![1; 16],
+        settings: FoundingSettings::default().to_cluster(),
+        key_secret: vec![2; 32],
+        ..FoundCluster::default()
+    });
+    group.propose_unready(found).await.unwrap();
     leadership.wait_for(|now| now.ready).await.unwrap();
     group
 }

@@ -7,7 +7,6 @@ use openraft::storage::{RaftLogReader, RaftLogStorage, RaftLogStorageExt, RaftSt
 use super::stopping_disk::Changes;
 use super::*;
 use crate::consensus::log_store::{LogOptions, LogStore};
-use crate::consensus::snapshot::PIECE_BYTES;
 use crate::consensus::state_machine::StateMachine;
 use crate::consensus::types::{Entry, Payload};
 
@@ -77,7 +76,7 @@ fn names_in(directory: &Path) -> Vec<String> {
 async fn an_installation_that_stops_anywhere_leaves_the_old_state_or_the_new_one() {
     let directory = tempfile::tempdir().unwrap();
     let snapshot = snapshot_of(&directory.path().join("leader"), log_id(2, NEW)).await;
-    let pieces = pieces_of(&snapshot, vote(2), PIECE_BYTES);
+    let steps = steps_of(&snapshot);
     let mut seen = Vec::new();
     for changes in 0.. {
         let member = directory.path().join(changes.to_string());
@@ -86,7 +85,7 @@ async fn an_installation_that_stops_anywhere_leaves_the_old_state_or_the_new_one
         let (disk, left) = Changes::on_disk();
         let state = Arc::new(open(disk, &member));
         left.stop_after(changes);
-        let done = receive_and_install(&state, &pieces).await;
+        let done = receive_and_install(&state, &steps).await;
         drop(state);
         log_disk.kill();
         let reached = restart(&member, &log_disk).await;
@@ -98,7 +97,7 @@ async fn an_installation_that_stops_anywhere_leaves_the_old_state_or_the_new_one
         if reached == OLD {
             // The leader tries again.
             let state = Arc::new(open(Arc::new(RealDisk), &member));
-            receive_and_install(&state, &pieces).await.unwrap();
+            receive_and_install(&state, &steps).await.unwrap();
             assert_eq!(content(&state), NEW);
         }
         std::fs::remove_dir_all(&member).unwrap();
@@ -107,7 +106,7 @@ async fn an_installation_that_stops_anywhere_leaves_the_old_state_or_the_new_one
         }
     }
     let switch = seen.iter().position(|reached| *reached == NEW).unwrap();
-    assert!(switch > pieces.len(), "every piece was interrupted");
+    assert!(switch > steps.len() / 2, "every file was interrupted");
     assert!(seen[switch..].iter().all(|reached| *reached == NEW));
     // One is the run that was not stopped.
     assert!(seen.len() - switch >= 3, "stopped twice after the switch");
@@ -117,13 +116,13 @@ async fn an_installation_that_stops_anywhere_leaves_the_old_state_or_the_new_one
 async fn a_reset_of_the_log_that_stops_anywhere_is_finished_at_the_start() {
     let directory = tempfile::tempdir().unwrap();
     let snapshot = snapshot_of(&directory.path().join("leader"), log_id(2, NEW)).await;
-    let pieces = pieces_of(&snapshot, vote(2), PIECE_BYTES);
+    let steps = steps_of(&snapshot);
     for calls in 0.. {
         let member = directory.path().join(calls.to_string());
         let log_disk = SimDisk::new();
         lagging(&member, &log_disk).await;
         let state = Arc::new(open(Arc::new(RealDisk), &member));
-        receive_and_install(&state, &pieces).await.unwrap();
+        receive_and_install(&state, &steps).await.unwrap();
         drop(state);
         let mut log = open_log(&log_disk);
         log_disk.stop_after(calls);
@@ -147,7 +146,7 @@ async fn a_log_that_was_cut_for_the_new_state_and_no_more_is_finished_at_the_sta
     // The library cuts what conflicts with a snapshot before it installs it.
     let directory = tempfile::tempdir().unwrap();
     let snapshot = snapshot_of(&directory.path().join("leader"), log_id(2, 7)).await;
-    let pieces = pieces_of(&snapshot, vote(2), PIECE_BYTES);
+    let steps = steps_of(&snapshot);
     let member = directory.path().join("member");
     let log_disk = SimDisk::new();
     lagging(&member, &log_disk).await;
@@ -155,7 +154,7 @@ async fn a_log_that_was_cut_for_the_new_state_and_no_more_is_finished_at_the_sta
     log.truncate_after(Some(log_id(1, OLD))).await.unwrap();
     drop(log);
     let state = Arc::new(open(Arc::new(RealDisk), &member));
-    receive_and_install(&state, &pieces).await.unwrap();
+    receive_and_install(&state, &steps).await.unwrap();
     drop(state);
     log_disk.crash_losing_everything_unsynced();
     assert_eq!(restart(&member, &log_disk).await, 7);

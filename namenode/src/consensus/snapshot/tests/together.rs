@@ -3,7 +3,7 @@
 use tokio::join;
 
 use super::*;
-use crate::consensus::snapshot::{PIECE_BYTES, current};
+use crate::consensus::snapshot::current;
 
 const ROUNDS: u64 = 12;
 
@@ -17,8 +17,8 @@ async fn a_snapshot_is_built_and_asked_for_while_another_one_is_installed() {
         let reached = log_id(2, 20 + round);
         let leader = directory.path().join(round.to_string());
         let sent = snapshot_of(&leader, reached).await;
-        let pieces = pieces_of(&sent, vote(2), PIECE_BYTES);
-        let installed = receive_and_install(&state, &pieces);
+        let steps = steps_of(&sent);
+        let installed = receive_and_install(&state, &steps);
         let built = async {
             for _ in 0..6 {
                 build(&state).await.unwrap();

@@ -13,20 +13,11 @@ NEW = rig.DFS
 
 
 class Released(unittest.TestCase):
-    def test_0_3_0(self):
-        self.upgrade("53da619b")
-
-    def test_0_4_0(self):
-        self.upgrade("9906d3cb", "shares_names = true")
-
-    def test_0_5_0(self):
-        self.upgrade("87a23fb0", "shares_names = true")
-
-    def upgrade(self, commit, oidc=""):
-        old = f"{os.environ['RELEASES']}/{commit}/dfs"
+    def test_upgrade(self):
+        old = os.environ["RELEASED"]
         rig.DFS, os.environ["PATH"] = old, f"{Path(old).parent}:{os.environ['PATH']}"
         kdc, issuer = rig.Kdc(), rig.Issuer()
-        cluster = rig.Cluster(kdc, issuer, oidc=f'groups_claim = "groups"\n{oidc}')
+        cluster = rig.Cluster(kdc, issuer, oidc='groups_claim = "groups"\nshares_names = true')
         cluster.dfs("put", "-", cluster.home("ada") + "/notes", input="private")
         by_ticket, by_issuer = cluster.client(kdc.kinit("ada")), cluster.client()
         run(old, "login", env=by_ticket)

@@ -1,17 +1,13 @@
-//! Carries what S3 shows beyond attributes: object records, implicit directories, and the policy
-//! and CORS rules of buckets. Only the superuser can read them.
+//! Carries the policy and the CORS rules of a mirror's buckets. Only the superuser can read them.
 
 use anyhow::Result;
-use cairn_client::{Attributes, ErrorCode, FileSystem, InodeId, InodeKind, XattrMode, join};
+use cairn_client::{Attributes, ErrorCode, FileSystem, InodeId, XattrMode, join};
 use cairn_protocol::messages::bucket::{BucketIdentity, BucketSetting, CORS_XATTR, POLICY_XATTR};
 use cairn_protocol::messages::object_state::{OBJECT_STATE_XATTR, ObjectState};
 use cairn_protocol::snapshot::live_inode;
 use prost::Message;
 
-use super::Run;
-use super::metadata::Wanted;
 use super::walk::Visit;
-use crate::losses::{Attribute, Loss};
 use crate::report::in_source;
 use crate::text::escape;
 use crate::tree::Entry;
@@ -20,10 +16,9 @@ use crate::tree::Entry;
 pub(crate) struct Sides {
     pub(crate) source: Side,
     pub(crate) target: Side,
-    pub(crate) carries_objects: bool,
     /// A restore leaves the policies of buckets out.
     pub(crate) ignores_policies: bool,
-    /// The base was made without them, so unchanged files need them too.
+    /// The base was made without object records, so unchanged files need them too.
     pub(crate) backfills: bool,
     /// What HDFS clients of the source see in a file without a block size.
     pub(crate) default_block_size: u64,
@@ -86,103 +81,37 @@ impl Side {
     }
 }
 
-pub(super) fn backfills(run: &Run) -> bool {
-    run.sides.as_ref().is_some_and(|it| it.backfills)
-}
-
-/// `None` if the run or the kind of entry has none.
-pub(super) async fn of_source(run: &Run, source: &Entry) -> Result<Option<ObjectState>> {
-    match (&run.sides, source.kind()) {
-        (Some(sides), InodeKind::File | InodeKind::Directory) if sides.carries_objects => {
-            in_source(Box::pin(sides.source.state(source)).await).map(Some)
+/// Gives a directory the settings of its source. Returns whether they differed.
+pub(super) async fn carry(
+    sides: &Sides,
+    visit: &Visit,
+    source: &Entry,
+    copy: &Entry,
+) -> Result<bool> {
+    let new = in_source(sides.source.state(source).await)?;
+    let (run, old) = (&visit.run, sides.target.state(copy).await?);
+    let is_rollback = run.base.as_ref().is_some_and(|it| it.is_rollback);
+    let mut differs = false;
+    for (name, mut wanted, current) in [
+        (CORS_XATTR, new.cors, old.cors),
+        (POLICY_XATTR, new.policy, old.policy),
+    ] {
+        if (is_rollback && wanted == current) || (sides.ignores_policies && name == POLICY_XATTR) {
+            continue;
         }
-        _ => Ok(None),
-    }
-}
-
-/// Gives an unchanged file its record. It removes none: after a switch, only the target has them.
-pub(super) async fn backfill(visit: &Visit, source: &Entry, copy: &Entry) -> Result<bool> {
-    match (&visit.run.sides, of_source(&visit.run, source).await?) {
-        (Some(sides), Some(state)) if !state.record.is_empty() => {
-            Box::pin(sides.carry(visit, source, state, copy)).await
+        if let Some(setting) = wanted {
+            let rebound = sides.rebind(visit, *setting, current.as_deref(), [source, copy]);
+            wanted = rebound.await?.map(Box::new);
         }
-        _ => Ok(false),
-    }
-}
-
-/// Gives a copy the state of its source. Returns whether they differed.
-pub(super) async fn carry(visit: &Visit, wanted: &Wanted, copy: &Entry) -> Result<bool> {
-    match (&visit.run.sides, &wanted.object) {
-        (Some(sides), Some(state)) => {
-            Box::pin(sides.carry(visit, &wanted.source, state.clone(), copy)).await
+        differs |= wanted != current;
+        if wanted != current && !run.options.is_dry_run {
+            sides.target.store(copy, name, wanted.as_deref()).await?;
         }
-        _ => Ok(false),
     }
-}
-
-/// Outside a mirror, only a file with S3 headers gets its record, without which they do not apply.
-pub(super) async fn keep_headers(visit: &Visit, wanted: &mut Wanted, copy: &Entry) -> Result<()> {
-    let run = &visit.run;
-    if run.sides.is_some()
-        || run.owners.has_local_target()
-        || !wanted.xattrs.contains_key(&b"user.s3.headers"[..])
-    {
-        return Ok(());
-    }
-    let target = visit.writable().await?;
-    let state = in_source(visit.source.object_state(&wanted.source).await)?;
-    if state.is_none()
-        || target
-            .set_xattr(copy, OBJECT_STATE_XATTR.as_bytes(), state.as_deref())
-            .await?
-            .is_some()
-    {
-        let cause = "only root preserves it, between clusters at feature level 15";
-        wanted
-            .losses
-            .push(Loss::warning(Attribute::ObjectMetadata, cause));
-    }
-    Ok(())
+    Ok(differs)
 }
 
 impl Sides {
-    async fn carry(
-        &self,
-        visit: &Visit,
-        source: &Entry,
-        mut new: ObjectState,
-        copy: &Entry,
-    ) -> Result<bool> {
-        let (run, mut old) = (&visit.run, self.target.state(copy).await?);
-        let is_rollback = run.base.as_ref().is_some_and(|it| it.is_rollback);
-        let mut differs = (&new.record, new.is_implicit) != (&old.record, old.is_implicit);
-        for (name, mut wanted, current) in [
-            (CORS_XATTR, new.cors.take(), old.cors.take()),
-            (POLICY_XATTR, new.policy.take(), old.policy.take()),
-        ] {
-            if (is_rollback && wanted == current) || (self.ignores_policies && name == POLICY_XATTR)
-            {
-                continue;
-            }
-            if let Some(setting) = wanted {
-                wanted = self
-                    .rebind(visit, *setting, current.as_deref(), [source, copy])
-                    .await?
-                    .map(Box::new);
-            }
-            differs |= wanted != current;
-            if wanted != current && !run.options.is_dry_run {
-                self.target.store(copy, name, wanted.as_deref()).await?;
-            }
-        }
-        if (differs || new != old) && !run.options.is_dry_run {
-            self.target
-                .store(copy, OBJECT_STATE_XATTR, Some(&new))
-                .await?;
-        }
-        Ok(differs)
-    }
-
     /// The same setting for the target's bucket. `None` if a rename or a new owner has ended it in
     /// the source: the copy must not publish what the source does not.
     async fn rebind(

@@ -1,0 +1,195 @@
+//! Crosses each property of an inode with each command that copies trees, and compares the result
+//! with the table in docs/reference/copies.md (ADR 69).
+
+use std::collections::BTreeMap;
+
+use cairn_client::{
+    AttributeChange, ClusterConfig, FileSystem, InodeProperties, Property, WriteOptions, XattrMode,
+};
+use cairn_protocol::messages::quota::Quota;
+use cairn_protocol::messages::storage::StoragePolicy;
+
+use super::mounted::{can_mount, tool};
+use super::program::{Cluster, Finished, content};
+
+const OWNER: u32 = 4321;
+/// A copy shares at most 1,024 extents in one operation.
+const MANY_EXTENTS: u64 = 1030;
+const COLUMNS: [&str; 5] = ["cp", "sync", "mirror", "snapshot", "backup"];
+
+/// The entries of the tree that have a property. Every one of them must give the same result.
+fn carriers(property: Property) -> &'static [&'static str] {
+    match property {
+        Property::Replication => &["settings", "small", "large"],
+        Property::BlockSize | Property::ObjectRecord => &["small", "large"],
+        Property::Quota
+        | Property::StoragePolicy
+        | Property::TrashExemption
+        | Property::CreationTime => &["settings"],
+        Property::Implicit => &["implicit"],
+    }
+}
+
+fn unusual_values() -> InodeProperties {
+    InodeProperties {
+        quota: Some(Quota {
+            names: Some(77),
+            space: None,
+        }),
+        is_trash_exempt: true,
+        replication: 2,
+        block_size: 4 << 20,
+        storage_policy: Some(StoragePolicy {
+            after_ms: 86_400_000,
+            ..StoragePolicy::default()
+        }),
+        object_record: b"\x0a\x03tag".to_vec(),
+        is_implicit: true,
+        btime_ns: 1_000_000_000_000_000_000,
+        is_complete: true,
+    }
+}
+
+async fn make_tree(fs: &FileSystem, top: &str) {
+    let at = |name: &str| format!("{top}/{name}");
+    for name in ["settings", "implicit"] {
+        fs.mkdir_all(at(name), 0o755).await.unwrap();
+    }
+    let options = WriteOptions::default();
+    for (name, length) in [("small", 100), ("large", 0), ("implicit/file", 4096)] {
+        let bytes = content(1, length).into();
+        fs.write_file(at(name), bytes, &options).await.unwrap();
+    }
+    // The pieces are not adjacent in their source, so each stays an extent.
+    let (pieces, large) = (at("implicit/file"), at("large"));
+    let clones = (0..MANY_EXTENTS).map(|it| fs.clone_range(&pieces, 2 * it, 1, &large, it));
+    futures::future::try_join_all(clones).await.unwrap();
+    for name in ["small", "large"] {
+        let set = fs.set_xattr(at(name), "user.s3.headers", "x", XattrMode::Set, false);
+        set.await.unwrap();
+    }
+    for name in [
+        "",
+        "settings",
+        "implicit",
+        "implicit/file",
+        "small",
+        "large",
+    ] {
+        let change = AttributeChange {
+            uid: Some(OWNER),
+            gid: Some(OWNER),
+            ..AttributeChange::default()
+        };
+        let inode = fs.set_attributes(at(name), change).await.unwrap().inode;
+        let mask = Vec::from_iter(Property::all().filter(|&it| carriers(it).contains(&name)));
+        let refused = fs
+            .set_properties(inode.into(), &unusual_values(), &mask)
+            .await;
+        assert_eq!(refused.unwrap(), []);
+    }
+}
+
+/// What has become of a property in the copy at `top`.
+async fn outcome(fs: &FileSystem, top: &str, run: &Finished, property: Property) -> &'static str {
+    let mut kept = Vec::new();
+    for name in carriers(property) {
+        let copy = fs.stat(format!("{top}/{name}")).await;
+        let copy = copy.unwrap_or_else(|error| panic!("{error}: {}", run.err));
+        let found = fs.properties(copy.inode.into()).await.unwrap();
+        kept.push(!found.differences(&unusual_values()).contains(&property));
+    }
+    let is_reported = run.status == Some(1) && run.err.contains(property.name());
+    match (kept.contains(&true), kept.contains(&false), is_reported) {
+        (true, false, false) => "kept",
+        (false, true, true) => "reported",
+        (false, true, false) => "left out",
+        _ => panic!("{top}: {property:?} is kept in {kept:?}: {}", run.err),
+    }
+}
+
+/// The cells of the manual's table, by the property's name in lower case.
+fn documented() -> BTreeMap<String, Vec<&'static str>> {
+    let page = include_str!("../../../docs/reference/copies.md");
+    let (_, table) = page.split_once("\n| Property |").unwrap();
+    let rows = table.lines().skip(2).take_while(|it| it.starts_with('|'));
+    let split = |row: &'static str| {
+        let mut cells = row.trim_matches('|').split('|').map(str::trim);
+        (cells.next().unwrap().to_lowercase(), cells.collect())
+    };
+    rows.map(split).collect()
+}
+
+#[tokio::test]
+async fn each_copier_keeps_reports_or_leaves_out_each_property_as_the_manual_says() {
+    if !rustix::process::geteuid().is_root() || !can_mount() {
+        return;
+    }
+    let work = tempfile::tempdir().unwrap();
+    let local = |name: &str| work.path().join(name).display().to_string();
+    let cluster = Cluster::up(&work, &[]).with_superuser();
+    // Otherwise the leader would merge the extents.
+    cluster.run(["admin", "pause"]).ok();
+    let config = ClusterConfig::new(vec![cluster.address.clone()], Default::default());
+    let fs = FileSystem::connect(config).await.unwrap();
+    make_tree(&fs, "/source").await;
+    cluster.run(["mkdir", "-m", "777", "/copies"]).ok();
+    cluster.run(["snapshot", "allow", "/source"]).ok();
+    cluster.run(["snapshot", "create", "/source", "s"]).ok();
+
+    let table = documented();
+    assert_eq!(table.len(), Property::all().count());
+    // Only the superuser may run a mirror or a backup.
+    let of_owner = [(OWNER, "cp"), (OWNER, "sync"), (OWNER, "snapshot")];
+    for (uid, copier) in COLUMNS.map(|it| (0, it)).into_iter().chain(of_owner) {
+        let (user, copy) = (uid.to_string(), format!("/copies/{copier}-{uid}"));
+        let dfs = |arguments: &[&str]| cluster.run([&["--user", &user], arguments].concat());
+        let target = format!("cairn:{copy}");
+        let run = match copier {
+            "cp" => dfs(&["cp", "-a", "/source", &copy]),
+            "sync" => dfs(&["sync", "cairn:/source", &target]),
+            "snapshot" => dfs(&["snapshot", "restore", "/source", "s", "--to", &copy]),
+            "mirror" => {
+                dfs(&["mirror", "init", "cairn:/source", &target]).ok();
+                dfs(&["mirror", "run", "cairn:/source", &target])
+            }
+            _ => {
+                let (archive, mounts, manifest) = (local("tar"), local("mounts"), local("json"));
+                let tar = [
+                    "--",
+                    "tar",
+                    "--xattrs",
+                    "--xattrs-include=*",
+                    "--numeric-owner",
+                ];
+                let store = ["backup", "run", "job", "/source", "--mounts", &mounts];
+                dfs(&[&store[..], &tar, &["-cf", &archive, "."]].concat()).ok();
+                let text = tool("tar", &["-xOf", &archive, "./.cairn-backup.json"]).ok();
+                std::fs::write(&manifest, text).unwrap();
+                let restore = [
+                    "backup",
+                    "restore",
+                    "--manifest",
+                    &manifest,
+                    &copy,
+                    "--mounts",
+                    &mounts,
+                ];
+                dfs(&[&restore[..], &tar, &["-xpf", &archive]].concat())
+            }
+        };
+        let column = COLUMNS.iter().position(|it| *it == copier).unwrap();
+        let mut is_any_reported = false;
+        for property in Property::all() {
+            let expected = match (table[&property.name().to_lowercase()][column], uid) {
+                ("kept for the superuser", 0) => "kept",
+                ("kept for the superuser", _) => "reported",
+                (cell, _) => cell,
+            };
+            let found = outcome(&fs, &copy, &run, property).await;
+            assert_eq!(found, expected, "{property:?} in {copy}: {}", run.err);
+            is_any_reported |= found == "reported";
+        }
+        assert_eq!(run.status, Some(is_any_reported.into()), "{}", run.err);
+    }
+}

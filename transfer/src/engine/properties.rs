@@ -1,0 +1,95 @@
+//! Gives a copy in a cluster the properties that its copier keeps (ADR 69).
+
+use anyhow::Result;
+use cairn_client::{Copier, InodeKind, InodeProperties, Property};
+
+use super::metadata::Wanted;
+use super::walk::Visit;
+use super::{Run, buckets, copy};
+use crate::losses::{Attribute, Loss};
+use crate::report::in_source;
+use crate::tree::{Entry, existing};
+
+/// Without its object record, the headers in this attribute do not apply to a file.
+const HEADERS_XATTR: &[u8] = b"user.s3.headers";
+
+fn copier(run: &Run) -> Copier {
+    match (&run.sides, run.policy.is_exact()) {
+        (Some(_), _) => Copier::Mirror,
+        (None, true) => Copier::Sync,
+        (None, false) => Copier::Copy,
+    }
+}
+
+/// Whether a mirror's base was made without object records, so that unchanged files need them.
+pub(super) fn backfills(run: &Run) -> bool {
+    run.sides.as_ref().is_some_and(|it| it.backfills)
+}
+
+/// `None` outside a mirror, and for the kinds of entries that have no properties.
+pub(super) async fn of_source(visit: &Visit, source: &Entry) -> Result<Option<InodeProperties>> {
+    match (&visit.run.sides, source.kind()) {
+        (Some(_), InodeKind::File | InodeKind::Directory) => {
+            in_source(visit.source.properties(source).await).map(Some)
+        }
+        _ => Ok(None),
+    }
+}
+
+/// Gives an unchanged file its record. It removes none: after a switch, only the target has them.
+pub(super) async fn backfill(visit: &Visit, source: &Entry, copy: &Entry) -> Result<bool> {
+    let mut wanted = Wanted::default();
+    wanted.source = source.clone();
+    let found = of_source(visit, source).await?;
+    wanted.properties = found.filter(|it| !it.object_record.is_empty());
+    let differed = carry(visit, &mut wanted, copy).await?;
+    visit.run.report.lose(&visit.path, wanted.losses);
+    Ok(differed)
+}
+
+/// Reads what a new file needs, and sets it. This costs a plain file no request.
+pub(super) async fn complete(visit: &Visit, wanted: &mut Wanted, copy: &Entry) -> Result<()> {
+    let run = &visit.run;
+    if run.owners.has_local_target() || wanted.source.kind() != InodeKind::File {
+        return Ok(());
+    }
+    let block_size = copy::block_size(run, &wanted.source);
+    if wanted.properties.is_none() && wanted.xattrs.contains_key(HEADERS_XATTR) {
+        let found = in_source(visit.source.properties(&wanted.source).await)?;
+        if !found.is_complete {
+            let attribute = Attribute::Property(Property::ObjectRecord);
+            let loss = Loss::warning(attribute, "the source does not show it");
+            wanted.losses.push(loss);
+        }
+        wanted.properties = Some(found);
+    } else if !visit.writable().await?.has_block_size(copy, block_size) {
+        wanted.properties.get_or_insert_default();
+    }
+    carry(visit, wanted, copy).await.map(drop)
+}
+
+/// Gives a copy the properties that were read from its source. Returns whether they differed.
+pub(super) async fn carry(visit: &Visit, wanted: &mut Wanted, copy: &Entry) -> Result<bool> {
+    let (run, Some(mut values)) = (&visit.run, wanted.properties.clone()) else {
+        return Ok(false);
+    };
+    let target = existing(visit.target.as_deref())?;
+    let mut differs = false;
+    if let Some(sides) = run.sides.as_ref().filter(|_| copy.is_directory()) {
+        differs = Box::pin(buckets::carry(sides, visit, &wanted.source, copy)).await?;
+    }
+    // Only now, because setting a bucket's rules makes its directory explicit.
+    let mut present = target.properties(copy).await?;
+    values.block_size = copy::block_size(run, &wanted.source);
+    if copy.is_directory() || target.has_block_size(copy, values.block_size) {
+        present.block_size = values.block_size;
+    }
+    let mask = copier(run).mask(&values, &present);
+    if !run.options.is_dry_run {
+        for (property, error) in target.set_properties(copy, &values, &mask).await? {
+            let loss = Loss::failure(Attribute::Property(property), error.cause());
+            wanted.losses.push(loss);
+        }
+    }
+    Ok(differs || mask.iter().any(|&it| it != Property::CreationTime))
+}
