@@ -33,7 +33,7 @@ groups:
           summary: "The cluster does not answer: nothing can be read or changed"
           description: "No namenode can reach a leader, or none is scraped. Start the namenodes that are down: a majority has to run."
       - alert: CairnSomethingFails
-        expr: max by (code) (dfs_namenode_cluster_finding{code=~"data-unavailable|data-lost|metadata-out-of-date|in-recovery|no-datanode|metadata-full|cluster-full|too-few-datanodes|most-probes-fail|certificate-expired"}) > 0
+        expr: max by (code) (dfs_namenode_cluster_finding{code=~"data-unavailable|data-lost|metadata-out-of-date|in-recovery|no-datanode|metadata-full|cluster-full|too-few-datanodes|most-probes-fail|certificate-expired"} and ignoring (code) dfs_namenode_cluster_answers == 1) > 0
         for: 2m
         labels: {severity: page}
         annotations:
@@ -41,14 +41,14 @@ groups:
           description: "dfs status and the console say what to do, and docs/guide/troubleshooting.md explains the code."
       # These pass by themselves, or have an earlier alert with its own threshold.
       - alert: CairnWarningLasts
-        expr: max by (code) (dfs_namenode_cluster_finding{code=~"new-leader|margin-unknown|repair-delayed|misplaced|datanode-late|datanode-stopped|datanode-in-maintenance|namenode-unsound|namenode-joining|client-stalled"}) > 0
+        expr: max by (code) (dfs_namenode_cluster_finding{code=~"new-leader|margin-unknown|repair-delayed|misplaced|datanode-late|datanode-stopped|datanode-in-maintenance|namenode-unsound|namenode-joining|client-stalled"} and ignoring (code) dfs_namenode_cluster_answers == 1) > 0
         for: 4h
         labels: {severity: warn}
         annotations:
           summary: "dfs status has reported {{ $labels.code }} for 4 hours"
           description: "dfs status and the console say what to do, and docs/guide/troubleshooting.md explains the code."
       - alert: CairnNeedsOperator
-        expr: max by (code) (dfs_namenode_cluster_finding{code=~"unplaceable|probes-fail|volume-unencrypted|decommission-blocked|deleted-data-lost|snapshot-refused|time-ahead"}) > 0
+        expr: max by (code) (dfs_namenode_cluster_finding{code=~"unplaceable|probes-fail|volume-unencrypted|decommission-blocked|deleted-data-lost|snapshot-refused|time-ahead"} and ignoring (code) dfs_namenode_cluster_answers == 1) > 0
         for: 30m
         labels: {severity: warn}
         annotations:
@@ -198,14 +198,14 @@ groups:
           summary: "Namenode {{ $labels.namenode }} reports a fault, lags or is unreachable"
           description: "dfs status shows the cause. Check its log, disk and network. If its state is damaged, see \"Replace a namenode\" in docs/guide/operations.md."
       - alert: CairnDatanodeRefused
-        expr: max(dfs_namenode_cluster_finding{code="datanode-refused"}) > 0
+        expr: max(dfs_namenode_cluster_finding{code="datanode-refused"} and ignoring (code) dfs_namenode_cluster_answers == 1) > 0
         for: 1m
         labels: {severity: warn}
         annotations:
           summary: "{{ $value }} datanode processes were refused"
           description: "dfs status gives each address and reason. If two processes share one identity, stop the copy."
       - alert: CairnDatanodeAhead
-        expr: max(dfs_namenode_cluster_finding{code="metadata-out-of-date"}) > 0
+        expr: max(dfs_namenode_cluster_finding{code="metadata-out-of-date"} and ignoring (code) dfs_namenode_cluster_answers == 1) > 0
         for: 1m
         labels: {severity: page}
         annotations:
@@ -226,14 +226,14 @@ groups:
           summary: "The metadata has never been backed up"
           description: "Enable cairn-backup.timer, or run dfs namenode backup DIR."
       - alert: CairnBackupDataUnavailable
-        expr: max(dfs_namenode_cluster_finding{code="backup-data-unavailable"}) > 0
+        expr: max(dfs_namenode_cluster_finding{code="backup-data-unavailable"} and ignoring (code) dfs_namenode_cluster_answers == 1) > 0
         for: 15m
         labels: {severity: warn}
         annotations:
           summary: "{{ $value }} chunks that only a backup needs have no live replica"
           description: "A recovery from that backup would lose files. Bring back the missing datanodes or volumes, or take a new backup. dfs admin holds lists the backups."
       - alert: CairnCertificateExpiresSoon
-        expr: max(dfs_namenode_cluster_finding{code=~"certificate-expiring|certificate-expired"}) > 0
+        expr: max(dfs_namenode_cluster_finding{code=~"certificate-expiring|certificate-expired"} and ignoring (code) dfs_namenode_cluster_answers == 1) > 0
         labels: {severity: warn}
         annotations:
           summary: "A certificate expires within 30 days"
@@ -266,14 +266,14 @@ groups:
           summary: "Expiry rules are suspended or overdue"
           description: "Old files are not being deleted. dfs expire ls names the directories: see docs/guide/expiry.md."
       - alert: CairnPaused
-        expr: max(dfs_namenode_cluster_finding{code="paused"}) > 0
+        expr: max(dfs_namenode_cluster_finding{code="paused"} and ignoring (code) dfs_namenode_cluster_answers == 1) > 0
         for: 4h
         labels: {severity: warn}
         annotations:
           summary: "Deletion, repair and balancing have been paused for 4 hours"
           description: "Lost replicas are not replaced, and no space is freed. Run dfs admin resume."
       - alert: CairnRecovering
-        expr: max(dfs_namenode_cluster_finding{code="in-recovery"}) > 0
+        expr: max(dfs_namenode_cluster_finding{code="in-recovery"} and ignoring (code) dfs_namenode_cluster_answers == 1) > 0
         for: 1h
         labels: {severity: warn}
         annotations:

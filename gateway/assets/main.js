@@ -90,3 +90,50 @@ function listen() {
       mine.lostAt ||= Date.now();
       const finding = { code: "no-answer", text: "This gateway does not answer: this page is out of date.", advice: "Retrying. You can also open the console of another namenode." };
       safetyLine(safety, { safety: { level: "bad", margin: null, findings: [finding], since_ms: mine.lostAt, since_seen: true, repair: { seconds_left: null } } });
+    }
+  });
+}
+
+function showWho() {
+  const believed = last?.user;
+  let text = "Sign in";
+  if (who.token()) text = believed ? `Signed in: ${believed}` : "Signed in";
+  else if (who.user()) text = last && !believed ? `${who.user()} is not known here` : `User: ${who.user()}`;
+  setText(document.getElementById("who"), text);
+}
+
+function onSignedIn() {
+  last = null;
+  showWho();
+  listen();
+  route(true);
+}
+
+document.getElementById("who").addEventListener("click", async () => {
+  const logins = location.protocol === "https:" ? await loginActions(onSignedIn) : [];
+  const name = field("User name", who.user());
+  const secret = field("Token, if the gateway requires one", who.token(), "password");
+  ask("Who are you?", el("div", {}, name.node, secret.node), [...logins, ["Sign in", () => {
+    who.signIn(name.input.value.trim(), secret.input.value.trim());
+    onSignedIn();
+  }, "main"]]);
+});
+
+function showTheme() {
+  const chosen = theme.get();
+  if (chosen === "auto") delete document.documentElement.dataset.theme;
+  else document.documentElement.dataset.theme = chosen;
+  setText(document.getElementById("theme"), `Theme: ${chosen}`);
+}
+
+document.getElementById("theme").addEventListener("click", () => {
+  theme.set(THEMES[(THEMES.indexOf(theme.get()) + 1) % THEMES.length]);
+  showTheme();
+});
+
+window.addEventListener("hashchange", () => route(false));
+showTheme();
+await finishLogin().catch((error) => say(`The sign-in failed: ${error.message}`, true));
+showWho();
+route(true);
+listen();

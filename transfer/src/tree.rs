@@ -172,9 +172,9 @@ pub trait Directory: Send + Sync {
             .await
     }
 
-    /// The properties of a file or directory in a cluster. Elsewhere they are not complete.
-    async fn properties(&self, _entry: &Entry) -> Result<InodeProperties> {
-        Ok(InodeProperties::default())
+    /// The properties of a file or directory in a cluster. Other file systems have none.
+    async fn properties(&self, _entry: &Entry) -> Result<Option<InodeProperties>> {
+        Ok(None)
     }
 
     /// Whether the file system knows that some of the contents cannot be read.

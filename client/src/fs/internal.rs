@@ -352,7 +352,7 @@ impl Internal<'_> {
             .await
     }
 
-    /// Revokes an orphan's delegations, and keeps its locks. Needs level 15.
+    /// Revokes an orphan's delegations, and keeps its locks.
     pub async fn retire_orphan(self, session: u64) -> Result<()> {
         let mut journal = JournalBatch::default();
         (journal.session, journal.retires) = (session, true);

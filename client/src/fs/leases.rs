@@ -1,4 +1,4 @@
-//! Write leases and request keys: what HDFS clients need beyond POSIX. Both need feature level 4.
+//! Write leases and request keys: what HDFS clients need beyond POSIX.
 //!
 //! A lease is the exclusive right to append to a file. It belongs to a *holder*, a number other than
 //! 0 that identifies the writing program, and to no session, so another process can continue the
@@ -32,7 +32,7 @@ impl FileSystem {
     }
 
     /// The same file system, whose new files and directories get the group of their directory.
-    /// The missing parents of a new file also get its permissions. From feature level 11, write
+    /// The missing parents of a new file also get its permissions. Write
     /// permission suffices to set times, a directory can be moved without it, and the umask may
     /// include the sticky bit. These are the rules of HDFS.
     pub fn with_inherited_group(&self) -> Self {
@@ -89,7 +89,7 @@ impl FileSystem {
     }
 
     /// Ends the holder's lease; succeeds also if the file has none. `number` is 0 for any lease.
-    /// From feature level 11, ending a lease sets the file's modification time.
+    /// Ending a lease sets the file's modification time.
     ///
     /// # Errors
     /// `LockLost` if the file has another lease, `PreconditionFailed` if it has another size, and

@@ -1,4 +1,4 @@
-//! Logins, delegation tokens and the rotation of the token key. All need feature level 13.
+//! Logins, delegation tokens and the rotation of the token key.
 //!
 //! The hidden items expose wire types for `dfs` and the gateway, and may change.
 

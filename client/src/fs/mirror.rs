@@ -1,4 +1,4 @@
-//! What `dfs mirror` needs from the cluster. Only the superuser may call this, from feature level 14.
+//! What `dfs mirror` needs from the cluster. Only the superuser may call this.
 
 use std::sync::atomic::Ordering;
 

@@ -42,8 +42,8 @@ impl FileSystem {
         self.add_names(users, groups, false).await
     }
 
-    /// Like [`FileSystem::register_names`], for a user who may only seem to lack an account. From
-    /// feature level 11, a namenode that has an account of that name ignores the new entry.
+    /// Like [`FileSystem::register_names`], for a user who may only seem to lack an account. A
+    /// namenode that has an account of that name ignores the new entry.
     pub async fn register_provisional_user(&self, name: &str) -> Result<()> {
         self.add_names(&[name], &[], true).await
     }

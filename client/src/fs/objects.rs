@@ -1,4 +1,4 @@
-//! Files as objects in a bucket, for the S3 gateway. Writing them needs feature level 8.
+//! Files as objects in a bucket, for the S3 gateway.
 //!
 //! [`cairn_protocol::messages::object`] defines keys and implicit directories. Every method fails
 //! with `NotFound` if the bucket does not exist.

@@ -1,4 +1,4 @@
-//! The totals that the cluster keeps for every directory, and quotas. They need feature level 6.
+//! The totals that the cluster keeps for every directory, and quotas.
 
 use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::operation::OperationKind;

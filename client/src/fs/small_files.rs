@@ -35,8 +35,8 @@ impl FileSystem {
     /// `inodes`. Cancel-safe.
     ///
     /// It leaves out a file that is gone, unreadable, too large, fragmented or delegated to another
-    /// client, that does not fit into 4 MiB of content in all, or whose read fails. An old namenode
-    /// yields no files. More than [`SMALL_FILES_MAX`] inodes are an error.
+    /// client, that does not fit into 4 MiB of content in all, or whose read fails.
+    /// More than [`SMALL_FILES_MAX`] inodes are an error.
     #[doc(hidden)]
     pub async fn read_small_files(&self, inodes: &[InodeId]) -> Result<Vec<(Attributes, Bytes)>> {
         let pages = self.locate_whole(inodes, false).await?;

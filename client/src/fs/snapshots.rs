@@ -1,4 +1,4 @@
-//! Takes, lists, renames and deletes snapshots. They need feature level 7, and are read like any other files, under
+//! Takes, lists, renames and deletes snapshots. They are read like any other files, under
 //! `DIRECTORY/.snapshot/NAME`.
 
 use cairn_protocol::Method;

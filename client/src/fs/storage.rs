@@ -1,4 +1,4 @@
-//! Storage policies: erasure coding and storage classes. They need feature level 12.
+//! Storage policies: erasure coding and storage classes.
 
 use std::collections::BTreeMap;
 

@@ -13,7 +13,7 @@ use crate::path::Place;
 const PENDING_MAX: usize = 4 << 20;
 
 /// Totals of a tree. Symbolic links and special files are not counted. A file counts once for each
-/// hard link; from feature level 6 its bytes count only in one of its directories, which may be
+/// hard link; its bytes count only in one of its directories, which may be
 /// outside the tree. Files that share data each count in full.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ContentSummary {
@@ -55,7 +55,7 @@ impl From<Totals> for ContentSummary {
 
 impl FileSystem {
     /// The totals of a file or tree. A symbolic link at the end of `place` is followed; links below
-    /// it are not. From feature level 6 this reads one record. Before that, and in a snapshot, it
+    /// it are not. This reads one record. In a snapshot, and until an upgraded cluster has counted its files, it
     /// walks the tree, and concurrent changes may or may not be counted. Cancel-safe.
     ///
     /// # Errors

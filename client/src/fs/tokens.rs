@@ -55,7 +55,7 @@ impl FileSystem {
         Ok((token, reply.info))
     }
 
-    /// A new token in the form of an S3 key. Needs feature level 8.
+    /// A new token in the form of an S3 key.
     pub async fn issue_s3_key(&self, wish: TokenWish) -> Result<S3Key> {
         self.ask(Method::IssueS3Key, &self.token_request(wish))
             .await

@@ -11,7 +11,7 @@ use super::{Code, Finding};
 pub(super) fn findings(status: &StatusReply, background: &BackgroundStatus) -> Vec<Finding> {
     let counts = &status.counts;
     let mut found = vec![
-        unavailable(status, background, &way_to_data(status, background)),
+        unavailable(status, background),
         under_replicated(status, &background.storage),
         unplaceable(status, &background.storage),
         misplaced(status, background),
@@ -96,11 +96,7 @@ fn by_layout(
         .join(", and ")
 }
 
-pub(super) fn unavailable(
-    status: &StatusReply,
-    background: &BackgroundStatus,
-    advice: &str,
-) -> Option<Finding> {
+fn unavailable(status: &StatusReply, background: &BackgroundStatus) -> Option<Finding> {
     let replicas = ["has no live replica", "have no live replica"];
     let fragments = ["has too few live fragments", "have too few live fragments"];
     let (count, storage) = (status.counts.chunks_unavailable, &background.storage);
@@ -110,7 +106,7 @@ pub(super) fn unavailable(
         Code::DataUnavailable,
         count,
         &format!("DATA UNAVAILABLE: {text}."),
-        advice,
+        &way_to_data(status, background),
     )
 }
 

@@ -90,7 +90,7 @@ pub(super) fn new_leader(status: &StatusReply) -> Option<Finding> {
 }
 
 /// The datanodes that are not heard, and what follows from that.
-pub(super) fn absences(status: &StatusReply) -> Vec<Finding> {
+pub(super) fn absences(status: &StatusReply, background: &BackgroundStatus) -> Vec<Finding> {
     let all = all_datanodes(status);
     let mut found = vec![no_datanode(status).or_else(|| cannot_write(status))];
 
@@ -104,11 +104,18 @@ pub(super) fn absences(status: &StatusReply) -> Vec<Finding> {
     let advice = format!("Start {names}.");
     found.push(Finding::new(Code::DatanodeStopped, count, &text, &advice));
 
-    // While data lacks replicas, those on any dead datanode may be needed again.
+    // Unless all data is known to be complete, the replicas on any dead datanode may be needed again.
     let counts = &status.counts;
-    let is_needed =
-        counts.chunks_unavailable + counts.chunks_under_replicated + counts.chunks_lossy > 0
-            || status.datanodes.iter().any(is_missed);
+    let margin = background.margin.as_ref();
+    let doubts = counts.chunks_unavailable
+        + counts.chunks_under_replicated
+        + counts.chunks_lossy
+        + background.chunks_misplaced
+        + background.reports_pending;
+    let is_needed = doubts > 0
+        || !background.unreachable.is_empty()
+        || margin.is_some_and(|it| it.least.is_none() || it.chunks_at_risk > 0)
+        || status.datanodes.iter().any(is_missed);
     let (count, names) = those(status, is_dead);
     let text = part(count, &all, "is", "are") + " dead";
     found.push(if is_needed {

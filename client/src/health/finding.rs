@@ -97,6 +97,12 @@ codes! {
 }
 
 impl FindingCode {
+    /// Whether it keeps the data and the datanodes from being judged, so that their findings may
+    /// still hold although they are not listed.
+    pub fn hides_others(self) -> bool {
+        self <= Self::NoLeader || self == Self::NewLeader
+    }
+
     /// Whether the cluster normally gets past it without an operator.
     pub fn resolves_itself(self) -> bool {
         matches!(

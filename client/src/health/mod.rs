@@ -41,18 +41,20 @@ impl Health {
         findings.extend(operations::findings(status, background));
         if has_quorum(status) {
             findings.extend(datanodes::faults(status, background));
-            // Advice to give up data or datanodes would be dangerous while the metadata is in doubt.
-            let is_halted = findings
-                .iter()
-                .any(|it| matches!(it.code, Code::MetadataOutOfDate | Code::InRecovery));
             if let Some(finding) = datanodes::new_leader(status) {
                 findings.push(finding);
-            } else if is_halted {
-                let advice = "Delete nothing until the metadata is in order.";
-                findings.extend(chunks::unavailable(status, background, advice));
             } else {
-                findings.extend(datanodes::absences(status));
-                findings.extend(chunks::findings(status, background));
+                let mut of_data = datanodes::absences(status, background);
+                of_data.extend(chunks::findings(status, background));
+                // Advice to give up data or datanodes would be dangerous while the metadata is in doubt.
+                let is_halt =
+                    |it: &Finding| matches!(it.code, Code::MetadataOutOfDate | Code::InRecovery);
+                if findings.iter().any(is_halt) {
+                    for finding in &mut of_data {
+                        finding.advice = "Start every datanode, and delete nothing until the metadata is in order.".to_owned();
+                    }
+                }
+                findings.extend(of_data);
             }
         }
         findings.sort_by_key(|it| it.code);

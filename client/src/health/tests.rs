@@ -397,6 +397,33 @@ fn data_is_called_damaged_only_if_nothing_absent_can_hold_it() {
 }
 
 #[test]
+fn a_dead_datanode_is_called_unneeded_only_if_all_data_is_known_to_be_complete() {
+    for code in [
+        Code::ReportsPending,
+        Code::MarginUnknown,
+        Code::MostProbesFail,
+        Code::DataAtRisk,
+        Code::Misplaced,
+    ] {
+        let mut cluster = Cluster::with(Code::DatanodeUnneeded);
+        cluster.cause(code);
+        assert_eq!(cluster.finding(Code::DatanodeDead).count, 1);
+    }
+}
+
+#[test]
+fn a_recovery_hides_no_loss() {
+    let mut cluster = Cluster::with(Code::InRecovery);
+    cluster.cause(Code::DataLost);
+    assert!(
+        cluster
+            .finding(Code::DataLost)
+            .advice
+            .contains("delete nothing")
+    );
+}
+
+#[test]
 fn a_new_leader_judges_the_data_once_it_has_waited() {
     let mut cluster = Cluster::with(Code::DataUnavailable);
     cluster.cause(Code::NewLeader);

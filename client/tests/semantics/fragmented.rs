@@ -59,17 +59,6 @@ async fn pages_of_extents_grow_in_a_sequential_read() {
 }
 
 #[tokio::test]
-async fn an_old_datanode_is_asked_for_many_ranges_once_and_is_not_reported() {
-    let (cluster, fs, expected) = with_extents(&[100; 100]).await;
-    cluster.state().faults.old_datanodes = true;
-    for _ in 0..2 {
-        assert!(fs.read_file("/file").await.unwrap() == expected);
-    }
-    let state = cluster.state();
-    assert_eq!((state.range_reads, state.reports.len()), (3, 0));
-}
-
-#[tokio::test]
 async fn corrupt_and_silent_replicas_are_passed_over() {
     let (cluster, fs, expected) = with_extents(&[100; 100]).await;
     let targets = cluster
@@ -120,31 +109,26 @@ async fn small_files_take_one_query_and_leave_out_what_fails() {
     assert!(read().await == expected);
     let too_many = fs.read_small_files(&[inodes[0]; 257]).await;
     assert_eq!(too_many.unwrap_err().code(), ErrorCode::InvalidArgument);
-    cluster.state().faults.old_namenodes = true;
-    assert!(read().await.is_empty());
 }
 
 #[tokio::test]
-async fn read_files_reads_singly_from_older_namenodes() {
+async fn read_files_gives_each_path_its_own_result() {
     let cluster = FakeCluster::start(1, 3).await;
     let fs = cluster.connect().await;
     fs.write_file("/a", "one".into(), &WriteOptions::default())
         .await
         .unwrap();
-    for lacks_the_query in [false, true] {
-        cluster.state().faults.old_namenodes = lacks_the_query;
-        let results = fs.read_files(&["/gone", "/a", "a"]).await.unwrap();
-        let results: Vec<_> = results
-            .into_iter()
-            .map(|it| it.map_err(|error| error.code()))
-            .collect();
-        assert_eq!(
-            results,
-            [
-                Err(ErrorCode::NotFound),
-                Ok("one".into()),
-                Err(ErrorCode::InvalidArgument)
-            ]
-        );
-    }
+    let results = fs.read_files(&["/gone", "/a", "a"]).await.unwrap();
+    let results: Vec<_> = results
+        .into_iter()
+        .map(|it| it.map_err(|error| error.code()))
+        .collect();
+    assert_eq!(
+        results,
+        [
+            Err(ErrorCode::NotFound),
+            Ok("one".into()),
+            Err(ErrorCode::InvalidArgument)
+        ]
+    );
 }

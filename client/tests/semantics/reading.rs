@@ -130,8 +130,9 @@ async fn bytes_that_no_replica_has_right_are_an_error_that_names_them() {
             .to_string()
             .starts_with("/file: Input/output error: bytes 1000 to 1050")
     );
-    // Extents were fetched once more before it was believed.
-    assert_eq!(cluster.state().queries, 2);
+    // Extents were fetched once more before it was believed, and again in case the leader had
+    // shortened the file.
+    assert_eq!(cluster.state().queries, 3);
 }
 
 #[tokio::test]

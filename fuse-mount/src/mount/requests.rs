@@ -1,6 +1,5 @@
 //! Asks running mounts for their arguments, or to flush. These functions block.
 
-use std::os::fd::AsFd;
 use std::path::Path;
 
 use anyhow::Context;
@@ -11,7 +10,6 @@ use super::control::{self, STEP_TIMEOUT};
 use super::mountinfo::{all_mounts, mounted_at};
 use crate::config::{HolderAddress, TakeoverConfig};
 use crate::link::{Kind, Link, REPLY_TIMEOUT};
-use crate::sys;
 
 /// Returns the [arguments](TakeoverConfig::arguments) of the process that a takeover or a recovery
 /// would replace, or `None` if there is none. They are empty if they cannot be read.
@@ -22,12 +20,8 @@ pub fn previous_arguments(mountpoint: &Path, takeover: &TakeoverConfig) -> Optio
         let reply = link
             .send(Kind::ARGUMENTS, &[], &[])
             .and_then(|()| link.receive(REPLY_TIMEOUT));
-        let arguments = reply.and_then(|reply| match reply.kind {
-            Kind::DONE => Ok(reply.body),
-            // Version 0.3.0 refuses the request.
-            _ => std::fs::read(format!("/proc/{}/cmdline", sys::peer(link.as_fd())?.pid)),
-        });
-        return Some(arguments.unwrap_or_default());
+        let answer = reply.ok().filter(|it| it.kind == Kind::DONE);
+        return Some(answer.map(|it| it.body).unwrap_or_default());
     }
     let Some(HolderAddress::Socket(path)) = &takeover.holder else {
         return None;
@@ -57,9 +51,7 @@ pub fn flush_mounts_of_token(token: &[u8]) -> anyhow::Result<()> {
             .receive(STEP_TIMEOUT + REPLY_TIMEOUT)
             .and_then(|reply| match reply.kind {
                 Kind::DONE if reply.body.is_empty() => Ok(()),
-                Kind::DONE => Err(std::io::Error::other(String::from_utf8_lossy(&reply.body))),
-                // Version 0.3.0 refuses the request.
-                _ => std::fs::File::open(mountpoint)?.sync_all(),
+                _ => Err(std::io::Error::other(String::from_utf8_lossy(&reply.body))),
             });
         flushed.with_context(|| format!("flush the mount at {}", mountpoint.display()))?;
     }

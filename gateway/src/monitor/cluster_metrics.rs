@@ -10,7 +10,9 @@ use cairn_client::{
     BackgroundStatus, FindingCode, Health, Mirror, Severity, SpaceBreakdown, has_quorum,
     is_almost_full,
 };
-use cairn_daemon::telemetry::Metrics as Registry;
+use cairn_daemon::telemetry::prometheus_client::metrics::family::Family;
+use cairn_daemon::telemetry::prometheus_client::metrics::gauge::Gauge;
+use cairn_daemon::telemetry::{Label, Metrics as Registry};
 use cairn_protocol::level;
 use cairn_protocol::messages::admin::{
     DatanodeAdminState, DatanodeStatus, NamenodeStatus, StatusReply,
@@ -53,7 +55,7 @@ impl Report<'_> {
 #[derive(Debug)]
 pub(crate) struct ClusterMetrics {
     figures: Vec<(OptionalGauge, Figure)>,
-    findings: GaugeSet,
+    findings: Family<Label, Gauge>,
     background: BackgroundMetrics,
     clients: ClientMetrics,
     mirrors: MirrorMetrics,
@@ -269,7 +271,7 @@ impl ClusterMetrics {
         ];
         Self {
             figures,
-            findings: gauges("finding", "", "How many things a finding of dfs status concerns, or 0, by code"),
+            findings: registry.gauges("cluster_finding", "", "How many things a finding of dfs status concerns, or 0, by code"),
             background: BackgroundMetrics::new(registry),
             clients: ClientMetrics::new(registry),
             mirrors: MirrorMetrics::new(registry),
@@ -329,10 +331,17 @@ impl ClusterMetrics {
             Severity::Warning => 1,
             Severity::Error => 2,
         });
-        let absent = FindingCode::ALL.iter().map(|&code| (code, 0));
-        let counts = absent.chain(health.findings.iter().map(|it| (it.code, it.count)));
-        self.findings
-            .set(counts.map(|(code, count)| ([("code", code.name().to_owned())], count)));
+        // An election must not restart the timers of the alerts.
+        let keeps_others = health.findings.iter().any(|it| it.code.hides_others());
+        for &code in FindingCode::ALL {
+            let gauge = self
+                .findings
+                .get_or_create(&[("code", code.name().to_owned())]);
+            let found = health.findings.iter().find(|it| it.code == code);
+            if found.is_some() || !keeps_others || code.hides_others() {
+                gauge.set(found.map_or(0, |it| it.count.cast_signed()));
+            }
+        }
     }
 
     pub(crate) fn seen(

@@ -38,9 +38,8 @@ const UNWATCHED_MIN: Duration = Duration::from_secs(10);
 const SAMPLE_EVERY_MS: u64 = 60_000;
 const SAMPLES_MAX: usize = 1440;
 
-/// The speed of a repair is that of the last minutes.
+/// Balancing that pauses for longer counts as a new run.
 const PROGRESS_KEPT: Duration = Duration::from_secs(300);
-const PROGRESS_MAX: usize = 600;
 
 /// A sample of the cluster's space.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, ToSchema)]
@@ -133,8 +132,6 @@ struct Seen {
     /// Of now.
     space: SpaceSample,
     samples: VecDeque<SpaceSample>,
-    /// How many chunks lacked replicas, and when.
-    lacking: VecDeque<(Instant, u64)>,
     traffic: TrafficHistory,
 }
 
@@ -284,12 +281,9 @@ impl Seen {
         let serious = health.findings.iter();
         let serious = serious.filter(|it| it.severity > Severity::Notice);
         let codes: BTreeSet<FindingCode> = serious.map(|it| it.code).collect();
-        // Without a leader that knows the datanodes, nobody can tell that the other findings are over.
-        let is_blind =
-            |code: &FindingCode| *code <= FindingCode::NoLeader || *code == FindingCode::NewLeader;
-        let keeps_others = codes.iter().any(is_blind);
+        let keeps_others = codes.iter().any(|it| it.hides_others());
         self.findings
-            .retain(|code, _| codes.contains(code) || (keeps_others && !is_blind(code)));
+            .retain(|code, _| codes.contains(code) || (keeps_others && !code.hides_others()));
         for &code in &codes {
             self.findings.entry(code).or_insert(since);
         }
@@ -336,21 +330,10 @@ impl Seen {
 
     fn progress(&mut self, status: &StatusReply, now: Instant) {
         let lacking = status.counts.chunks_under_replicated;
-        if lacking == 0 {
-            self.lacking.clear();
-            self.peaks.lacking = 0;
-        } else {
-            self.lacking.push_back((now, lacking));
-            self.peaks.lacking = self.peaks.lacking.max(lacking);
-        }
-        while self.lacking.len() > PROGRESS_MAX
-            || self
-                .lacking
-                .front()
-                .is_some_and(|(at, _)| now.duration_since(*at) > PROGRESS_KEPT)
-        {
-            self.lacking.pop_front();
-        }
+        self.peaks.lacking = match lacking {
+            0 => 0,
+            _ => self.peaks.lacking.max(lacking),
+        };
         if status.counts.moves_running > 0 {
             let before = self.balanced_at.replace(now);
             let goes_on = before.is_some_and(|at| now - at <= PROGRESS_KEPT);
@@ -374,22 +357,8 @@ impl Seen {
 
     fn mended_in(&self) -> Option<Duration> {
         let mut jobs = self.background.iter().flat_map(|it| &it.jobs);
-        if let Some(repair) = jobs.find(|job| job.kind == "repair") {
-            return repair.seconds_left().map(Duration::from_secs);
-        }
-        // An older leader reports no rate.
-        // From where it was worst: while datanodes die there is nothing to foretell.
-        let most = self
-            .lacking
-            .iter()
-            .max_by_key(|(at, lacking)| (*lacking, *at))?;
-        let last = self.lacking.back()?;
-        let (mended, took) = (most.1 - last.1, last.0.duration_since(most.0));
-        if mended == 0 {
-            return None;
-        }
-        let seconds = took.as_secs_f64() * last.1 as f64 / mended as f64;
-        Duration::try_from_secs_f64(seconds).ok()
+        let repair = jobs.find(|job| job.kind == "repair")?;
+        repair.seconds_left().map(Duration::from_secs)
     }
 
     fn view(&self) -> View {
@@ -445,7 +414,7 @@ mod tests {
     }
 
     #[test]
-    fn it_remembers_since_when_and_foretells_until_when() {
+    fn it_remembers_when_a_repair_began_and_how_large_it_was() {
         let mut seen = Seen::default();
         let start = Instant::now();
         seen.note(Ok(status(0)), start, 1_000);
@@ -454,10 +423,8 @@ mod tests {
         seen.note(Ok(status(30)), start + Duration::from_secs(20), 21_000);
         let view = seen.view();
         assert_eq!((view.since_ms, view.since_seen), (11_000, true));
-        assert_eq!(view.mended_in, Some(Duration::from_secs(30)));
         assert_eq!(view.peaks.lacking, 40);
         seen.note(Ok(status(0)), start + Duration::from_secs(30), 31_000);
-        assert_eq!(seen.view().mended_in, None);
         assert_eq!(seen.view().since_ms, 31_000);
         assert_eq!(seen.view().peaks.lacking, 0);
     }

@@ -125,8 +125,8 @@ impl Upload {
             .map(|_| checksum_type(self.plan.is_composite))
     }
 
-    /// Ends the upload. The rename fails if an abort or another completion came first. From
-    /// feature level 9, the delete frees the quota of the parts; before, it leaves them.
+    /// Ends the upload. The rename fails if an abort or another completion came first. The
+    /// delete frees the quota of the parts.
     pub(super) fn ending(&self, call: &Call, bucket: &str) -> Vec<OperationKind> {
         let completed = format!("{}{COMPLETED}", self.id);
         let uploads = InodeId(self.directory.parent);

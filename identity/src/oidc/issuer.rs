@@ -124,15 +124,14 @@ fn read_secret(path: &Path) -> Result<String> {
             format_args!("{}: {cause}", path.display()),
         )
     };
-    let text = cairn_protocol::config::text::read_to_string(path)
-        .map_err(|error| bad(&error.to_string()))?;
+    let text = std::fs::read_to_string(path).map_err(|error| bad(&error.to_string()))?;
     if path
         .metadata()
         .is_ok_and(|it| it.permissions().mode() & 0o007 != 0)
     {
         return Err(bad("all users have access to it: chmod 600 it"));
     }
-    let secret = text.trim();
+    let secret = text.trim_start_matches('\u{feff}').trim();
     if secret.is_empty() || secret.contains(char::is_control) || secret.starts_with("{\"") {
         return Err(bad("expected only the secret, on one line"));
     }
@@ -188,8 +187,7 @@ impl Issuer {
             let bad =
                 |cause: String| setting("oidc.ca", format_args!("{}: {cause}", path.display()));
             ca = certificates(
-                &cairn_protocol::config::text::read_to_string(path)
-                    .map_err(|error| bad(error.to_string()))?,
+                &std::fs::read_to_string(path).map_err(|error| bad(error.to_string()))?,
             )
             .into_bytes();
             if ca.is_empty() {

@@ -52,8 +52,11 @@ impl KeySet {
     /// Blocks.
     fn read(path: PathBuf) -> Result<Self> {
         let read = || -> std::result::Result<Self, Box<dyn std::error::Error>> {
-            let text = cairn_protocol::config::text::read_to_string(&path)?;
-            Ok(Self::new(&serde_json::from_str(&text)?, None)?)
+            let text = std::fs::read_to_string(&path)?;
+            Ok(Self::new(
+                &serde_json::from_str(text.trim_start_matches('\u{feff}'))?,
+                None,
+            )?)
         };
         read().map_err(|error| {
             setting(

@@ -17,7 +17,7 @@ pub(crate) fn leased_files_page(
     let (mut page, mut budget) = (LeasedFilesPage::default(), Budget::new(PAGE_FILES));
     let mut search = NameSearch::complete();
     LEASES.scan(read, InodeId(after.saturating_add(1)), &mut |id, lease| {
-        if let Some(path) = live_path(read, &mut search, id)? {
+        if let Some(path) = budget.searching(|| live_path(read, &mut search, id))? {
             budget.problem(path.len());
             let mut file = LeasedFile::default();
             (file.inode, file.path) = (id.0, path);

@@ -45,12 +45,15 @@ pub(super) fn files_of(
     Ok(files.into_iter().collect())
 }
 
-/// The path of a live file; empty if none is found.
+/// The path of a live file; empty if none is found soon, because readers of the file are waiting.
 pub(crate) fn path_of(read: &impl Read, file: InodeId) -> Result<Vec<u8>, StoreError> {
-    Ok(match NameSearch::complete().locate(read, file)? {
-        Whereabouts::Path(path) => path,
-        Whereabouts::Trash(_) | Whereabouts::Unknown => Vec::new(),
-    })
+    const ENTRIES_MAX: usize = 100_000;
+    Ok(
+        match NameSearch::limited(ENTRIES_MAX, ENTRIES_MAX).locate(read, file)? {
+            Whereabouts::Path(path) => path,
+            Whereabouts::Trash(_) | Whereabouts::Unknown => Vec::new(),
+        },
+    )
 }
 
 /// Names a few of the files that use a chunk, for a message to the superuser. Blocks.

@@ -11,6 +11,7 @@ use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::{InodeId, SessionId};
 use cairn_protocol::messages::mirror::{Mirror, MirrorState};
 use cairn_protocol::messages::operation::{OperationKind, SetAttributes};
+use cairn_protocol::messages::properties::Copier;
 use cairn_protocol::messages::snapshot::SnapshotAction;
 use cairn_protocol::snapshot::is_read_only;
 
@@ -89,10 +90,11 @@ pub(super) fn refusal(fence: &Mirror) -> OpError {
     OpError::new(ErrorCode::NotPermitted, message)
 }
 
-/// Each side of a mirror has its own quotas, trash and replication factors.
+/// Each side of a mirror has its own quotas, trash, storage policies and replication factors.
 fn is_site_setting(kind: &OperationKind) -> bool {
     match kind {
         OperationKind::SetQuota(_) | OperationKind::SetTrashExempt(_) => true,
+        OperationKind::SetProperties(set) => set.mask().all(|it| !Copier::Mirror.keeps(it)),
         OperationKind::SetAttributes(change) => {
             let only_replication = SetAttributes {
                 location: change.location.clone(),

@@ -4,7 +4,7 @@
 use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::{InodeId, Sequence, SessionId};
 use cairn_protocol::messages::common::{Caller, Location};
-use cairn_protocol::messages::operation::{CommitPlace, OperationKind};
+use cairn_protocol::messages::operation::{CommitPlace, Operation, OperationKind};
 use cairn_protocol::messages::properties::Property;
 use cairn_protocol::rpc::RpcError;
 
@@ -57,6 +57,10 @@ impl NamenodeService {
                     (command.checked_inode, command.checked_index) = (inode.0, index);
                 }
             }
+            Some(operation) if has_rewrite(operation) => {
+                let message = "only the leader rewrites the extents of a file";
+                return Err(RpcError::new(ErrorCode::NotSupported, message));
+            }
             Some(OperationKind::Transaction(_) | OperationKind::WriteBehind(_)) => {
                 (command.extents_max, command.counts_writes) = (COMMAND_EXTENTS_MAX, true);
             }
@@ -72,10 +76,6 @@ impl NamenodeService {
             Some(OperationKind::SetLock(lock)) => {
                 self.clear_locks(caller, session, lock, &command.unproved)
                     .await?;
-            }
-            Some(OperationKind::Commit(commit)) if commit.place() == CommitPlace::Rewrite => {
-                let message = "only the leader rewrites the extents of a file";
-                return Err(RpcError::new(ErrorCode::NotSupported, message));
             }
             Some(OperationKind::ChangeSnapshots(change)) if !self.is_remembered(command)? => {
                 self.prepare_snapshots(caller, change).await?;
@@ -133,5 +133,16 @@ impl NamenodeService {
                 checked => return checked.map(|inode| Some((inode, index))).map_err(op_error),
             }
         }
+    }
+}
+
+/// Apply still accepts a client's rewrite, because old logs have some.
+fn has_rewrite(operation: &OperationKind) -> bool {
+    let in_step = |it: &Operation| it.kind.as_ref().is_some_and(has_rewrite);
+    match operation {
+        OperationKind::Commit(commit) => commit.place() == CommitPlace::Rewrite,
+        OperationKind::Transaction(it) => it.operations.iter().any(in_step),
+        OperationKind::WriteBehind(it) => it.steps.iter().any(|it| in_step(&it.operation)),
+        _ => false,
     }
 }

@@ -30,7 +30,7 @@ impl Property {
             Self::StoragePolicy => "storage policy",
             Self::TrashExemption => "trash exemption",
             Self::ObjectRecord => "S3 metadata",
-            Self::Implicit => "implicit directory",
+            Self::Implicit => "mark as an implicit directory",
             Self::CreationTime => "creation time",
         }
     }

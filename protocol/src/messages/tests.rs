@@ -31,7 +31,10 @@ fn the_requests_of_clients_have_the_released_bytes() {
     check::<KeepAliveRequest>(|it| it.open_files = vec![7], b"\xc2\x1b\x01\x07");
     check::<QueryRequest>(|it| it.charged_uid = 7, b"\xa0\x1a\x07");
     check::<MutateRequest>(|it| it.charged_uid = 7, b"\xa0\x1a\x07");
-    check::<MutateRequest>(|it| it.expiry = Some(Box::default()), b"\xc2\x1b\x02\x12\0");
+    check::<MutateRequest>(
+        |it| it.expiry = Some(Box::default()),
+        b"\xc2\x1b\x04\x12\x02\x22\0",
+    );
     check::<SyncRequest>(|it| it.appended_version = Some(7), b"\x80\x19\x07");
     check::<SyncRequest>(|it| it.close_from = Some(7), b"\x88\x19\x07");
     check::<SetDatanodeStateRequest>(|it| it.force = true, b"\x80\x19\x01");

@@ -52,27 +52,7 @@ pub struct TrashPage {
     /// The trash is turned off for the path or for a directory above it.
     #[prost(bool, tag = "5")]
     pub is_exempt: bool,
-}
-
-/// The reply to [`ListTrashRequest`]. It extends [`TrashPage`], and each decodes as the other.
-#[derive(Clone, PartialEq, Eq, prost::Message)]
-pub struct ListTrashReply {
-    /// As in [`TrashPage`].
-    #[prost(message, repeated, tag = "1")]
-    pub entries: Vec<TrashEntry>,
-    /// As in [`TrashPage`].
-    #[prost(uint64, optional, tag = "2")]
-    pub next: Option<u64>,
-    /// As in [`TrashPage`].
-    #[prost(bool, tag = "3")]
-    pub is_waiting: bool,
-    /// As in [`TrashPage`].
-    #[prost(uint64, tag = "4")]
-    pub retention_ms: u64,
-    /// As in [`TrashPage`].
-    #[prost(bool, tag = "5")]
-    pub is_exempt: bool,
-    /// One for each entry. Version 0.2.0 sends none.
+    /// One for each entry of a single page.
     #[prost(message, repeated, tag = "140")]
     pub details: Vec<TrashDetails>,
     /// The latest deletion whose entry has expired.

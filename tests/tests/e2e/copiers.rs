@@ -21,7 +21,8 @@ const COLUMNS: [&str; 5] = ["cp", "sync", "mirror", "snapshot", "backup"];
 fn carriers(property: Property) -> &'static [&'static str] {
     match property {
         Property::Replication => &["settings", "small", "large"],
-        Property::BlockSize | Property::ObjectRecord => &["small", "large"],
+        Property::BlockSize => &["small", "large"],
+        Property::ObjectRecord => &["settings", "small", "large"],
         Property::Quota
         | Property::StoragePolicy
         | Property::TrashExemption
@@ -53,20 +54,24 @@ fn unusual_values() -> InodeProperties {
 async fn make_tree(fs: &FileSystem, top: &str) {
     let at = |name: &str| format!("{top}/{name}");
     for name in ["settings", "implicit"] {
-        fs.mkdir_all(at(name), 0o755).await.unwrap();
+        fs.mkdir_all(at(name), 0o755).await.expect("a directory");
     }
     let options = WriteOptions::default();
     for (name, length) in [("small", 100), ("large", 0), ("implicit/file", 4096)] {
         let bytes = content(1, length).into();
-        fs.write_file(at(name), bytes, &options).await.unwrap();
+        fs.write_file(at(name), bytes, &options)
+            .await
+            .expect("a file");
     }
     // The pieces are not adjacent in their source, so each stays an extent.
     let (pieces, large) = (at("implicit/file"), at("large"));
     let clones = (0..MANY_EXTENTS).map(|it| fs.clone_range(&pieces, 2 * it, 1, &large, it));
-    futures::future::try_join_all(clones).await.unwrap();
-    for name in ["small", "large"] {
-        let set = fs.set_xattr(at(name), "user.s3.headers", "x", XattrMode::Set, false);
-        set.await.unwrap();
+    futures::future::try_join_all(clones)
+        .await
+        .expect("the clones");
+    for name in ["settings", "small", "large"] {
+        let set = fs.set_xattr(at(name), "user.s3.tags", "x", XattrMode::Set, false);
+        set.await.expect("an attribute");
     }
     for name in [
         "",
@@ -81,12 +86,16 @@ async fn make_tree(fs: &FileSystem, top: &str) {
             gid: Some(OWNER),
             ..AttributeChange::default()
         };
-        let inode = fs.set_attributes(at(name), change).await.unwrap().inode;
+        let inode = fs
+            .set_attributes(at(name), change)
+            .await
+            .expect("chown")
+            .inode;
         let mask = Vec::from_iter(Property::all().filter(|&it| carriers(it).contains(&name)));
         let refused = fs
             .set_properties(inode.into(), &unusual_values(), &mask)
             .await;
-        assert_eq!(refused.unwrap(), []);
+        assert_eq!(refused.expect("an answer"), []);
     }
 }
 
@@ -96,7 +105,10 @@ async fn outcome(fs: &FileSystem, top: &str, run: &Finished, property: Property)
     for name in carriers(property) {
         let copy = fs.stat(format!("{top}/{name}")).await;
         let copy = copy.unwrap_or_else(|error| panic!("{error}: {}", run.err));
-        let found = fs.properties(copy.inode.into()).await.unwrap();
+        let found = fs
+            .properties(copy.inode.into())
+            .await
+            .expect("the properties");
         kept.push(!found.differences(&unusual_values()).contains(&property));
     }
     let is_reported = run.status == Some(1) && run.err.contains(property.name());
@@ -111,11 +123,14 @@ async fn outcome(fs: &FileSystem, top: &str, run: &Finished, property: Property)
 /// The cells of the manual's table, by the property's name in lower case.
 fn documented() -> BTreeMap<String, Vec<&'static str>> {
     let page = include_str!("../../../docs/reference/copies.md");
-    let (_, table) = page.split_once("\n| Property |").unwrap();
+    let (_, table) = page.split_once("\n| Property |").expect("the table");
     let rows = table.lines().skip(2).take_while(|it| it.starts_with('|'));
     let split = |row: &'static str| {
         let mut cells = row.trim_matches('|').split('|').map(str::trim);
-        (cells.next().unwrap().to_lowercase(), cells.collect())
+        (
+            cells.next().expect("a name").to_lowercase(),
+            cells.collect(),
+        )
     };
     rows.map(split).collect()
 }
@@ -142,12 +157,30 @@ async fn each_copier_keeps_reports_or_leaves_out_each_property_as_the_manual_say
     // Only the superuser may run a mirror or a backup.
     let of_owner = [(OWNER, "cp"), (OWNER, "sync"), (OWNER, "snapshot")];
     for (uid, copier) in COLUMNS.map(|it| (0, it)).into_iter().chain(of_owner) {
-        let (user, copy) = (uid.to_string(), format!("/copies/{copier}-{uid}"));
+        let user = uid.to_string();
+        let copy = match (uid, copier) {
+            (OWNER, "snapshot") => "/source".to_owned(),
+            _ => format!("/copies/{copier}-{uid}"),
+        };
         let dfs = |arguments: &[&str]| cluster.run([&["--user", &user], arguments].concat());
         let target = format!("cairn:{copy}");
         let run = match copier {
             "cp" => dfs(&["cp", "-a", "/source", &copy]),
-            "sync" => dfs(&["sync", "cairn:/source", &target]),
+            "sync" => {
+                // The second run repairs a copy whose only fault is a missing property.
+                dfs(&["sync", "cairn:/source", &target]).ok();
+                let small = fs.stat(format!("{copy}/small")).await.unwrap().inode.into();
+                let none = InodeProperties::default();
+                let cleared = fs
+                    .set_properties(small, &none, &[Property::ObjectRecord])
+                    .await;
+                assert_eq!(cleared.unwrap(), []);
+                dfs(&["sync", "cairn:/source", &target])
+            }
+            "snapshot" if uid == OWNER => {
+                dfs(&["rm", "-r", "/source/*"]).ok();
+                dfs(&["snapshot", "restore", "/source", "s"])
+            }
             "snapshot" => dfs(&["snapshot", "restore", "/source", "s", "--to", &copy]),
             "mirror" => {
                 dfs(&["mirror", "init", "cairn:/source", &target]).ok();

@@ -222,8 +222,8 @@ impl Directory for ClusterDirectory {
         Ok(self.fs.checksum(inode(file)).await?)
     }
 
-    async fn properties(&self, entry: &Entry) -> Result<InodeProperties> {
-        Ok(self.fs.properties(inode(entry)).await?)
+    async fn properties(&self, entry: &Entry) -> Result<Option<InodeProperties>> {
+        Ok(Some(self.fs.properties(inode(entry)).await?))
     }
 
     async fn is_lost(&self, file: &Entry) -> Result<bool> {

@@ -32,7 +32,7 @@ pub(super) struct Wanted {
     pub(super) change: AttributeChange,
     pub(super) xattrs: Xattrs,
     pub(super) replication: u32,
-    /// Only a mirror compares them. The other copiers read them for a new file that needs them.
+    /// A mirror reads them for every entry, and the other copiers for S3 objects.
     pub(super) properties: Option<InodeProperties>,
     /// What the copy lacks.
     pub(super) losses: Vec<Loss>,
@@ -78,6 +78,7 @@ impl Wanted {
                 .xattrs
                 .insert(NAMES_XATTR.to_vec(), wanted.names.clone().into());
         }
+        properties::read_object(visit, &mut wanted).await?;
         Ok(wanted)
     }
 

@@ -10,8 +10,8 @@ use crate::losses::{Attribute, Loss};
 use crate::report::in_source;
 use crate::tree::{Entry, existing};
 
-/// Without its object record, the headers in this attribute do not apply to a file.
-const HEADERS_XATTR: &[u8] = b"user.s3.headers";
+/// The attributes with an object's headers, tags and parts. They apply only with its record.
+const OBJECT_XATTRS: &[u8] = b"user.s3.";
 
 fn copier(run: &Run) -> Copier {
     match (&run.sides, run.policy.is_exact()) {
@@ -30,7 +30,7 @@ pub(super) fn backfills(run: &Run) -> bool {
 pub(super) async fn of_source(visit: &Visit, source: &Entry) -> Result<Option<InodeProperties>> {
     match (&visit.run.sides, source.kind()) {
         (Some(_), InodeKind::File | InodeKind::Directory) => {
-            in_source(visit.source.properties(source).await).map(Some)
+            in_source(visit.source.properties(source).await)
         }
         _ => Ok(None),
     }
@@ -47,22 +47,31 @@ pub(super) async fn backfill(visit: &Visit, source: &Entry, copy: &Entry) -> Res
     Ok(differed)
 }
 
-/// Reads what a new file needs, and sets it. This costs a plain file no request.
+/// Outside a mirror, reads the properties only of an object, so that a plain file costs no request.
+pub(super) async fn read_object(visit: &Visit, wanted: &mut Wanted) -> Result<()> {
+    let is_object = wanted.xattrs.keys().any(|it| it.starts_with(OBJECT_XATTRS));
+    if !is_object || wanted.properties.is_some() || visit.run.owners.has_local_target() {
+        return Ok(());
+    }
+    match in_source(visit.source.properties(&wanted.source).await)? {
+        Some(found) if found.is_complete => wanted.properties = Some(found),
+        found => {
+            let attribute = Attribute::Property(Property::ObjectRecord);
+            let loss = Loss::new(attribute, "the source does not show it", found.is_some());
+            wanted.losses.push(loss);
+        }
+    }
+    Ok(())
+}
+
+/// Gives a new file its properties, with the block size that its creation could not set.
 pub(super) async fn complete(visit: &Visit, wanted: &mut Wanted, copy: &Entry) -> Result<()> {
     let run = &visit.run;
     if run.owners.has_local_target() || wanted.source.kind() != InodeKind::File {
         return Ok(());
     }
     let block_size = copy::block_size(run, &wanted.source);
-    if wanted.properties.is_none() && wanted.xattrs.contains_key(HEADERS_XATTR) {
-        let found = in_source(visit.source.properties(&wanted.source).await)?;
-        if !found.is_complete {
-            let attribute = Attribute::Property(Property::ObjectRecord);
-            let loss = Loss::warning(attribute, "the source does not show it");
-            wanted.losses.push(loss);
-        }
-        wanted.properties = Some(found);
-    } else if !visit.writable().await?.has_block_size(copy, block_size) {
+    if !visit.writable().await?.has_block_size(copy, block_size) {
         wanted.properties.get_or_insert_default();
     }
     carry(visit, wanted, copy).await.map(drop)
@@ -79,7 +88,7 @@ pub(super) async fn carry(visit: &Visit, wanted: &mut Wanted, copy: &Entry) -> R
         differs = Box::pin(buckets::carry(sides, visit, &wanted.source, copy)).await?;
     }
     // Only now, because setting a bucket's rules makes its directory explicit.
-    let mut present = target.properties(copy).await?;
+    let mut present = target.properties(copy).await?.unwrap_or_default();
     values.block_size = copy::block_size(run, &wanted.source);
     if copy.is_directory() || target.has_block_size(copy, values.block_size) {
         present.block_size = values.block_size;

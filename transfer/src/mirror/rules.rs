@@ -75,7 +75,7 @@ async fn hold(site: &Site, key: &[u8], mut policy: ExpiryPolicy) -> Result<()> {
     let path = [top(site).await?, key.to_vec()].concat();
     let set = async {
         // A link at this path could lead the superuser's rule to any directory of the cluster.
-        if site.fs.real_path(&path).await? != path {
+        if site.fs.real_path(&path).await? != cairn_client::normalise(&path).unwrap_or_default() {
             return Ok(());
         }
         (policy.path, policy.is_held) = (path.clone(), true);

@@ -12,7 +12,6 @@ use cairn_protocol::messages::maintenance::SetPausedRequest;
 use cairn_protocol::messages::session::ClusterInfo;
 use cairn_protocol::rpc::{self, ServerOptions};
 use cairn_protocol::{Method, net};
-use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -84,15 +83,8 @@ impl Cluster {
         }
         (0..voters.len()).try_for_each(|index| namenodes.start(index))?;
 
-        // An older leader asks for all reports at once. Sending them one by one keeps timeouts and
-        // retries out of its figures.
-        let slots = Arc::new(Semaphore::new(if options.has_scheduler() {
-            datanodes.len()
-        } else {
-            1
-        }));
         for datanode in &datanodes {
-            tasks.spawn(datanode.clone().run(slots.clone()));
+            tasks.spawn(datanode.clone().run());
         }
         let mut cluster = Self {
             options: options.clone(),
@@ -189,13 +181,8 @@ impl Cluster {
     }
 
     async fn has_processed_reports(&mut self) -> Result<bool> {
-        if self.options.has_scheduler() {
-            let status = self.background().await?;
-            return Ok(status.reports_pending == 0 && !status.is_scanning);
-        }
-        // An older leader does not say. This allows for its metadata scrub and for heartbeats.
-        let idle_cores = 0.15 + 0.0002 * self.size.datanodes as f64;
-        Ok(self.leader_load(Duration::from_secs(2)).await? < idle_cores)
+        let status = self.background().await?;
+        Ok(status.reports_pending == 0 && !status.is_scanning)
     }
 
     pub fn report_health(&self, report: &mut Report) -> Result<()> {

@@ -12,7 +12,6 @@ use cairn_protocol::messages::datanode::{
 };
 use cairn_protocol::rpc::{FramedStream, Hello, Peer, Reply, Request, RpcError, Service};
 use cairn_protocol::{ErrorCode, Failure, Method, digest, level};
-use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -78,29 +77,25 @@ impl Datanode {
         }
     }
 
-    /// Runs until it is cancelled. Each report holds one of the `report_slots`.
-    pub async fn run(self: Arc<Self>, report_slots: Arc<Semaphore>) {
+    /// Runs until it is cancelled.
+    pub async fn run(self: Arc<Self>) {
         loop {
             if self.is_up.load(Relaxed)
                 && let Ok(directions) = self.register().await
             {
-                self.run_registered(directions, &report_slots).await;
+                self.run_registered(directions).await;
             } else {
                 sleep(RETRY_PAUSE).await;
             }
         }
     }
 
-    async fn run_registered(
-        self: &Arc<Self>,
-        directions: ClusterDirections,
-        slots: &Arc<Semaphore>,
-    ) {
+    async fn run_registered(self: &Arc<Self>, directions: ClusterDirections) {
         let (mut report, mut changed) = (JoinSet::new(), Vec::new());
         let mut follow = |directions: ClusterDirections| {
             report.try_join_next();
             if directions.report_replicas && report.is_empty() {
-                report.spawn(self.clone().report(directions, slots.clone()));
+                report.spawn(self.clone().report(directions));
             }
         };
         follow(directions);
@@ -161,8 +156,7 @@ impl Datanode {
         Ok(reply.decode::<HeartbeatReply>()?.directions)
     }
 
-    async fn report(self: Arc<Self>, directions: ClusterDirections, slots: Arc<Semaphore>) {
-        let _slot = slots.acquire().await;
+    async fn report(self: Arc<Self>, directions: ClusterDirections) {
         let pages = digest::report_pages(&self.replicas().list(), &directions.digests);
         for mut page in pages {
             (page.datanode, page.boot_nonce) = (self.id, self.boot_nonce());

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use cairn_protocol::Method;
 use cairn_protocol::messages::caching::{
     InodeGroup, RecallsReply, RecallsRequest, ShareReply, ShareRequest, SubscribeReply,
@@ -36,10 +36,6 @@ pub struct Mounts {
 impl Mounts {
     /// Returns when all of them have a session and have had time to start polling.
     pub async fn start(cluster: &Cluster, count: u64) -> Result<Self> {
-        ensure!(
-            count == 0 || cluster.options.has_scheduler(),
-            "fake mounts need level 10: give a size with 0 mounts"
-        );
         let (mut connecting, mut mounts) = (JoinSet::new(), Vec::new());
         for number in 0..count {
             let directories = [0, number % cluster.size.directories()];

@@ -3,7 +3,6 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use cairn_protocol::level;
 use clap::value_parser;
 
 use crate::layout::Size;
@@ -29,7 +28,7 @@ pub struct Options {
     #[arg(long, default_value_t = 1, value_parser = value_parser!(u64).range(1..))]
     pub mounts_per_active: u64,
     /// Code half of the chunks with rs-6-3.
-    #[arg(long, conflicts_with = "level")]
+    #[arg(long)]
     pub coded: bool,
     /// The scenarios to run, in order.
     #[arg(long, value_delimiter = ',')]
@@ -38,10 +37,6 @@ pub struct Options {
     /// Only build the cached states.
     #[arg(long)]
     pub build_only: bool,
-    /// The cluster's feature level. Use 9 to measure the election of a program that predates 10.
-    #[arg(long, default_value_t = level::SUPPORTED)]
-    #[arg(value_parser = value_parser!(u32).range(9..=i64::from(level::SUPPORTED)))]
-    pub level: u32,
     /// The `cache` setting of the namenodes.
     #[arg(long, default_value = "256 MiB")]
     pub cache: String,
@@ -63,10 +58,5 @@ impl Options {
 
     pub fn timeout(&self) -> Duration {
         Duration::from_secs(self.timeout)
-    }
-
-    /// Whether the leader paces replica reports and has a status of background work.
-    pub fn has_scheduler(&self) -> bool {
-        self.level >= level::SCALE
     }
 }

@@ -75,8 +75,8 @@ impl InitialState<'_> {
             repair_delay_max_ms: Some(0),
         };
         let cluster = txn.cluster_mut();
-        cluster.background = self.options.has_scheduler().then_some(background);
-        cluster.feature_level = self.options.level;
+        cluster.background = Some(background);
+        cluster.feature_level = cairn_protocol::level::SUPPORTED;
         (cluster.usage_ready, cluster.links_ready) = (true, true);
         Ok(())
     }

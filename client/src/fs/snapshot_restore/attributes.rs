@@ -45,6 +45,27 @@ pub(super) async fn is_restored(
                     .await?)))
 }
 
+/// The properties that differ, as far as the namenodes show them.
+fn mask_of(wanted: &InodeProperties, present: &InodeProperties) -> Vec<Property> {
+    let mut mask = Copier::SnapshotRestore.mask(wanted, present);
+    if !wanted.is_complete || !present.is_complete {
+        mask.retain(|it| matches!(it, Property::Quota | Property::TrashExemption));
+    }
+    mask
+}
+
+/// The failure to report if the namenodes hide properties, as those of 0.5.0 do from users.
+pub(super) async fn hidden_properties(fs: &FileSystem, source: &[u8]) -> Option<Error> {
+    if fs.feature_level() >= cairn_protocol::level::V0_6 {
+        return None;
+    }
+    let inode = fs.stat_link(source).await.ok()?.inode;
+    let is_complete = fs.properties(inode.into()).await.ok()?.is_complete;
+    let message = "storage policies, S3 metadata and block sizes may not be restored, because \
+                   the namenodes show them only to the superuser until they are upgraded";
+    (!is_complete).then(|| refusal(source, ErrorCode::NotSupported, message))
+}
+
 /// Sets the properties in `mask`, and returns a refusal for each that the cluster does not accept.
 async fn set_properties(
     fs: &FileSystem,
@@ -74,7 +95,7 @@ pub(super) async fn copy_properties(
     if wanted.differences(&plain).is_empty() {
         return Ok(Vec::new());
     }
-    let mask = Copier::SnapshotRestore.mask(&wanted, &fs.properties(copy).await?);
+    let mask = mask_of(&wanted, &fs.properties(copy).await?);
     set_properties(fs, copy, &wanted, &mask).await
 }
 
@@ -294,7 +315,7 @@ impl Restore<'_> {
         let present = self.fs.properties(live.inode.into()).await?;
         // A quota or a policy that was lost with its directory returns. One that was changed stays so.
         let is_lost = live.inode != live_inode(source.inode);
-        let mut mask = Copier::SnapshotRestore.mask(&wanted, &present);
+        let mut mask = mask_of(&wanted, &present);
         mask.retain(|property| match property {
             Property::Quota => {
                 is_lost && present.quota.is_none() && (self.is_in_place || self.caller.uid == 0)

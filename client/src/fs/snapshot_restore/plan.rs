@@ -9,7 +9,7 @@ use cairn_protocol::messages::common::{Attributes, Caller, InodeKind};
 use futures::future::try_join_all;
 
 use super::SnapshotRestoreAction::{self, Created, Deleted, Kept, Replaced, Updated};
-use super::attributes::{is_restored, is_same_version};
+use super::attributes::{hidden_properties, is_restored, is_same_version};
 use super::{FILES_AT_ONCE, SnapshotRestoreLog, SnapshotRestoreOptions, is_directory, refusal};
 use crate::error::{Error, Result, Subject};
 use crate::fs::FileSystem;
@@ -170,6 +170,10 @@ impl<'a> Restore<'a> {
             log: SnapshotRestoreLog::default(),
         };
         restore.plan_top(source, target).await?;
+        restore
+            .log
+            .failures
+            .extend(hidden_properties(fs, source).await);
         while let Some(index) = restore.unlisted.pop() {
             let listed = restore.plan_directory(index).await;
             let directory = &mut restore.directories[index];

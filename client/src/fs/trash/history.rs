@@ -1,9 +1,7 @@
 //! The deletions below a path, including those that were restored or purged since.
 
 use cairn_protocol::messages::common::InodeKind;
-use cairn_protocol::messages::trash::{
-    Fate, ListTrashReply, ListTrashRequest, TrashDetails, TrashEntry,
-};
+use cairn_protocol::messages::trash::{Fate, ListTrashRequest, TrashDetails, TrashEntry};
 
 use super::{FileSystem, SWEEP_POLL};
 use crate::error::Result;
@@ -99,9 +97,7 @@ impl FileSystem {
                 flushes_mounts: flushes_mounts && cursor == 0,
                 ..ListTrashRequest::default()
             };
-            let mut page: ListTrashReply = self.request_trash(path, request).await?;
-            page.details
-                .resize(page.entries.len(), TrashDetails::default());
+            let page = self.request_trash(path, request).await?;
             let pairs = page.entries.into_iter().zip(page.details);
             history
                 .records

@@ -1,4 +1,4 @@
-//! The trash: lists, restores and purges deleted names. All of it needs feature level 5.
+//! The trash: lists, restores and purges deleted names.
 
 mod history;
 mod restore;
@@ -83,11 +83,7 @@ impl FileSystem {
         self.request_trash(path.as_ref(), request).await
     }
 
-    async fn request_trash<R: prost::Message + Default>(
-        &self,
-        path: &[u8],
-        request: ListTrashRequest,
-    ) -> Result<R> {
+    async fn request_trash(&self, path: &[u8], request: ListTrashRequest) -> Result<TrashPage> {
         let (location, subject) = Place::from(path).resolve()?;
         if request.cursor == 0 {
             // Makes a mount that has one of the directories on the path flush its deletions. The
@@ -125,12 +121,13 @@ impl FileSystem {
                 since_ns: filter.since_ns.unwrap_or(0),
                 ..ListTrashRequest::default()
             };
-            let mut page: TrashPage = self.request_trash(path.as_ref(), request).await?;
+            let mut page = self.request_trash(path.as_ref(), request).await?;
             entries.extend(page.entries.drain(..).filter(|it| filter.matches(it)));
             if filter.id.is_some() && page.next != filter.id {
                 (page.next, page.is_waiting) = (None, false);
             }
             let Some(next) = page.next else {
+                page.details.clear();
                 return Ok(TrashPage { entries, ..page });
             };
             if page.is_waiting {

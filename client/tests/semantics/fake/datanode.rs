@@ -87,9 +87,6 @@ impl FakeDatanode {
     fn read_ranges(&self, request: &ReadRanges) -> Result<Reply, Failure> {
         let mut state = self.shared.state();
         state.range_reads += 1;
-        if state.faults.old_datanodes {
-            return Err(ErrorCode::NotSupported.into());
-        }
         let chunk = state.chunks.get(&request.chunk);
         let chunk = chunk.ok_or(ErrorCode::NoReplica)?;
         let mut rest = chunk.data.as_slice();

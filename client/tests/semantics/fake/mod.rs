@@ -119,10 +119,6 @@ pub struct Faults {
     pub silent: BTreeSet<u64>,
     /// These datanodes serve a flipped bit.
     pub corrupt: BTreeSet<u64>,
-    /// Datanodes do not know `ReadRanges`.
-    pub old_datanodes: bool,
-    /// Namenodes do not know `SmallFiles`.
-    pub old_namenodes: bool,
     /// The namenode is older than commits that say what is synced.
     pub deaf_to_claims: bool,
 }

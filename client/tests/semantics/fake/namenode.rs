@@ -531,7 +531,7 @@ fn query(state: &mut State, request: QueryRequest) -> Result<QueryReply, Failure
             QueryResult::Attributes(attributes(state, find(state, &access.location)?))
         }
         QueryKind::Extents(extents) => QueryResult::LocatedExtents(located(state, extents)?),
-        QueryKind::SmallFiles(query) if !state.faults.old_namenodes => {
+        QueryKind::SmallFiles(query) => {
             let whole = |&inode: &u64| Extents {
                 location: Location::inode(inode.into()),
                 length: u64::MAX,

@@ -216,3 +216,22 @@ fn stripes_and_their_space_are_exported() {
         assert_eq!(exporter.value(name), Some(value), "{name}");
     }
 }
+
+#[test]
+fn a_finding_keeps_its_count_while_the_cluster_does_not_answer() {
+    let (exporter, mut status) = (Exporter::new(), cluster());
+    let counts = || {
+        ["under-replicated", "no-answer"].map(|code| {
+            exporter
+                .value(&format!("finding{{code=\"{code}\"}}"))
+                .unwrap()
+        })
+    };
+    status.counts.chunks_under_replicated = 4;
+    exporter.update(&status);
+    assert_eq!(counts(), [4, 0]);
+    exporter.metrics.silent();
+    assert_eq!(counts(), [4, 1]);
+    exporter.update(&cluster());
+    assert_eq!(counts(), [0, 0]);
+}

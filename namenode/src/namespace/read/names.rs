@@ -79,7 +79,7 @@ impl NameSearch {
     }
 
     /// A search that reads at most so many entries in all, and in one scan.
-    pub(super) fn limited(entries: usize, entries_per_scan: usize) -> Self {
+    pub(crate) fn limited(entries: usize, entries_per_scan: usize) -> Self {
         Self {
             passed: BTreeMap::new(),
             remembered: 0,

@@ -14,7 +14,7 @@ use cairn_protocol::ids::InodeId;
 use cairn_protocol::limits::HEADER_BYTES_MAX;
 use cairn_protocol::messages::common::{Attributes, Caller, InodeKind};
 use cairn_protocol::messages::trash::{
-    Fate, ListTrashReply, ListTrashRequest, TrashDetails, TrashEntry,
+    Fate, ListTrashRequest, TrashDetails, TrashEntry, TrashPage,
 };
 use prost::Message;
 
@@ -41,7 +41,7 @@ pub fn list_trash(
     read: &impl Read,
     caller: &Caller,
     request: &ListTrashRequest,
-) -> Result<(ListTrashReply, Vec<u64>), OpError> {
+) -> Result<(TrashPage, Vec<u64>), OpError> {
     let wanted = request.path.split(|&byte| byte == b'/');
     let wanted: Vec<&[u8]> = wanted.filter(|name| !matches!(*name, b"" | b".")).collect();
     if !request.path.starts_with(b"/") || wanted.contains(&b"..".as_slice()) {
@@ -59,11 +59,11 @@ pub fn list_trash(
         directories: BTreeMap::new(),
         names: NameSearch::complete(),
     };
-    let mut page = ListTrashReply {
+    let mut page = TrashPage {
         retention_ms: trash::retention_ms(&cluster),
         is_exempt: finder.is_exempt()?,
         expired_ns: cluster.trash_expired_ns,
-        ..ListTrashReply::default()
+        ..TrashPage::default()
     };
     let (mut scanned, mut bytes) = (0, 0);
     let oldest = store::trash::first_since(read, request.since_ns)?;

@@ -2,19 +2,19 @@
 
 use std::cmp::Reverse;
 
+use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::{Caller, InodeKind};
 use cairn_protocol::messages::quota::{
     Allowance, DirectoryUsage, GetUsage, ListQuotas, QuotaListing, Usage,
 };
 use cairn_protocol::snapshot::is_read_only;
-use cairn_protocol::{ErrorCode, level};
 
 use super::names::NameSearch;
 use super::paths::Paths;
 use crate::namespace::error::OpError;
 use crate::namespace::permission::{self, EXECUTE, READ};
-use crate::namespace::{delegation, fence, inode, links, path, quota, require_level};
+use crate::namespace::{delegation, fence, inode, links, path, quota};
 use crate::store::{self, Read, StoreError};
 
 /// Entries of a directory among which the largest are looked for.
@@ -25,7 +25,6 @@ const PAGE_QUOTAS: usize = 32;
 
 pub(super) fn get(read: &impl Read, caller: &Caller, query: &GetUsage) -> Result<Usage, OpError> {
     let cluster = read.cluster_record()?;
-    require_level(&cluster, level::QUOTAS)?;
     if !cluster.usage_ready {
         let message = "the cluster is still counting its files after the upgrade";
         return Err(OpError::new(ErrorCode::NotSupported, message));
@@ -102,7 +101,6 @@ pub(super) fn list_quotas(
     caller: &Caller,
     query: ListQuotas,
 ) -> Result<QuotaListing, OpError> {
-    require_level(&read.cluster_record()?, level::QUOTAS)?;
     if caller.uid != 0 {
         let message = "only the superuser may list all quotas: name a directory";
         return Err(OpError::new(ErrorCode::NotPermitted, message));

@@ -16,6 +16,7 @@ mod expiry;
 mod files;
 mod formats;
 mod journal;
+mod large_directories;
 mod leases;
 mod level_10;
 mod level_11;

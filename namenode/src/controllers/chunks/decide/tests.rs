@@ -251,7 +251,8 @@ fn the_end_is_lost_only_when_every_replica_is_known_to_lack_it() {
     for replica in &mut replicas {
         replica.short_length = Some(0);
     }
-    assert_ne!(
+    // Nothing of this chunk was synced, so all of it can be lost.
+    assert_eq!(
         actions(ChunkState::Sealed, &replicas),
         [Action::DeclareLost(0)]
     );
