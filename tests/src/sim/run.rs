@@ -169,10 +169,10 @@ fn run(
         cluster.client(&name, worker.run());
     }
     let config = cluster.client_config(power::CLIENT);
-    let rng = StdRng::seed_from_u64(rng.clone().next_u64());
+    let power_rng = StdRng::seed_from_u64(rng.clone().next_u64());
     cluster.client(
         power::CLIENT,
-        power::write(config, models.clone(), rng, stop.clone()),
+        power::write(config, models.clone(), power_rng, stop.clone()),
     );
     if cluster.options.liar {
         let config = cluster.client_config("liar");

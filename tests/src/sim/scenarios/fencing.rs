@@ -57,6 +57,7 @@ async fn open_pipeline(cluster: [u8; 16], grant: &ChunkGrant) -> anyhow::Result<
         pipeline: grant.targets.clone(),
         window_bytes: 1 << 20,
         cluster_id: cluster.to_vec(),
+        is_fragment: false,
     };
     let head = &grant.targets.first().context("no target")?.datanode.address;
     let (hello, options) = (

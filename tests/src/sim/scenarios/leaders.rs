@@ -115,6 +115,7 @@ fn late_orders(stage: &mut Stage, term: u64) -> anyhow::Result<Vec<(String, Inst
                 datanode: replica.datanode,
                 token: token::mint(&keys, &grant),
                 instructions: vec![delete],
+                ..InstructRequest::default()
             };
             for machine in &stage.cluster.datanodes {
                 orders.push((format!("{}:9866", machine.name), request.clone()));

@@ -51,7 +51,7 @@ impl Liar {
         let open = OpenSessionRequest {
             client_name: "liar".to_owned(),
             nonce: u128::from(trace.now_ms()).to_be_bytes().to_vec(),
-            resumes: false,
+            ..OpenSessionRequest::default()
         };
         let (reply, _) = peers
             .call_typed::<OpenSessionReply>(

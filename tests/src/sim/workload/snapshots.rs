@@ -1,7 +1,7 @@
 //! Takes and deletes snapshots of a client's directory. The verifier compares those that remain with the model of their time.
 
 use cairn_client::FileSystem;
-use cairn_protocol::{ErrorCode, level};
+use cairn_protocol::ErrorCode;
 use rand::Rng;
 
 use super::{Outcome, Worker};
