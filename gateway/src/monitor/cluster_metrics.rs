@@ -77,206 +77,20 @@ impl ClusterMetrics {
             registry.register(&name, unit, help, OptionalGauge::default())
         };
         let gauges = |noun: &str, unit: &str, help: &str| {
-            GaugeSet::new(registry.gauges(&format!("cluster_{noun}"), unit, help))
+            registry.gauges(&format!("cluster_{noun}"), unit, help)
         };
-        let figure = |noun, unit, help, figure: Figure| (gauge(noun, unit, help), figure);
-        let figures = vec![
-            figure("files", "", "Files", |it| it.status.counts.files),
-            figure("sessions", "", "Client sessions", |it| {
-                it.status.session_count
-            }),
-            figure("term", "", "Raft term: grows with each election", |it| {
-                it.status.term
-            }),
-            figure("chunks", "", "Chunks", |it| it.status.counts.chunks),
-            figure(
-                "chunks_under_replicated",
-                "",
-                "Chunks with fewer live replicas than their replication factor",
-                |it| it.status.counts.chunks_under_replicated,
-            ),
-            figure(
-                "chunks_unavailable",
-                "",
-                "Chunks with no live replica",
-                |it| it.status.counts.chunks_unavailable,
-            ),
-            figure(
-                "chunks_lossy",
-                "",
-                "Chunks with committed bytes that no replica holds",
-                |it| it.status.counts.chunks_lossy,
-            ),
-            figure("copies_running", "", "Replica copies in progress", |it| {
-                it.status.counts.copies_running
-            }),
-            figure(
-                "live",
-                "bytes",
-                "Distinct bytes that files, the trash and snapshots use",
-                |it| it.status.counts.live_bytes,
-            ),
-            figure(
-                "stored",
-                "bytes",
-                "Bytes before replication: the sum of file, open, trash, snapshot, held and unused bytes",
-                |it| it.status.counts.chunk_bytes,
-            ),
-            figure("file", "bytes", "Bytes that live files use", |it| {
-                it.stored.file_bytes
-            }),
-            figure(
-                "open",
-                "bytes",
-                "Bytes of deleted files that are still open, and of uploads",
-                |it| it.stored.open_bytes,
-            ),
-            figure(
-                "trash",
-                "bytes",
-                "Bytes that files in the trash use, and no live file",
-                |it| it.stored.trash_bytes,
-            ),
-            figure("snapshot", "bytes", "Bytes that only snapshots use", |it| {
-                it.stored.snapshot_bytes
-            }),
-            figure(
-                "held",
-                "bytes",
-                "Bytes that are kept only for backups",
-                |it| it.stored.held_bytes,
-            ),
-            figure(
-                "unused",
-                "bytes",
-                "Bytes that are unused and not yet reclaimed",
-                |it| it.stored.unused_bytes,
-            ),
-            figure("capacity", "bytes", "Capacity of all volumes", |it| {
-                it.space.capacity_bytes
-            }),
-            figure("used", "bytes", "Bytes of all replicas", |it| {
-                it.space.used_bytes
-            }),
-            figure(
-                "available",
-                "bytes",
-                "Bytes available on the volumes of live datanodes",
-                |it| it.space.available_bytes,
-            ),
-            figure("datanodes", "", "Registered datanodes", |it| {
-                it.status.datanodes.len() as u64
-            }),
-            figure(
-                "datanodes_dead",
-                "",
-                "Dead datanodes, except those in maintenance or decommissioned",
-                |it| it.datanodes(|one| !one.alive && !is_let_go(one) && !is_unreachable(one)),
-            ),
-            figure(
-                "datanodes_away",
-                "",
-                "Datanodes in maintenance that send no heartbeats",
-                |it| {
-                    it.datanodes(|one| !one.alive && one.state() == DatanodeAdminState::Maintenance)
-                },
-            ),
-            figure(
-                "datanodes_full",
-                "",
-                "Datanodes that are almost full and accept no new data",
-                |it| it.datanodes(is_almost_full),
-            ),
-            figure(
-                "volumes_failed",
-                "",
-                "Volumes taken out of service after a failure",
-                |it| it.volumes(|one| one.failed),
-            ),
-            figure(
-                "volumes_hanging",
-                "",
-                "Volumes whose disks do not respond",
-                |it| it.volumes(|one| one.hanging),
-            ),
-            figure(
-                "namenodes_disk_low",
-                "",
-                "Namenodes whose free disk space is below their reserve",
-                |it| {
-                    it.status
-                        .namenodes
-                        .iter()
-                        .filter(|one| one.disk_low)
-                        .count() as u64
-                },
-            ),
-            figure("level", "", "Feature level of the cluster", |it| {
-                level::reported(it.status.level).into()
-            }),
-            figure(
-                "level_supported",
-                "",
-                "Highest feature level that all nodes are known to support",
-                |it| supported_level(it.status).into(),
-            ),
-            figure(
-                "last_backup_timestamp",
-                "seconds",
-                "When the last complete backup began, in Unix time; 0 if there was none",
-                |it| it.status.last_backup_ms / 1000,
-            ),
-            figure(
-                "holds",
-                "",
-                "Backups whose chunks are kept from deletion",
-                |it| it.status.holds.len() as u64,
-            ),
-            figure(
-                "chunks_held",
-                "",
-                "Unused chunks that are kept for a backup",
-                |it| it.status.counts.chunks_held,
-            ),
-            figure(
-                "chunks_held_unavailable",
-                "",
-                "Chunks that are kept for a backup and have no live replica",
-                |it| it.status.counts.chunks_held_unavailable,
-            ),
-            figure(
-                "paused",
-                "",
-                "1 while deletion, repair and balancing are paused",
-                |it| it.status.paused.into(),
-            ),
-            figure(
-                "recovering",
-                "",
-                "1 while the cluster is in recovery, and therefore read-only",
-                |it| it.status.recovery.is_some().into(),
-            ),
-            figure(
-                "datanodes_refused",
-                "",
-                "Datanode processes that the leader refused to register in the last minutes",
-                |it| it.status.refused.len() as u64,
-            ),
-            figure(
-                "datanodes_ahead",
-                "",
-                "Datanodes with chunks that are newer than the metadata",
-                |it| it.datanodes(|one| one.is_ahead),
-            ),
-        ];
         Self {
-            figures,
-            findings: registry.gauges("cluster_finding", "", "How many things a finding of dfs status concerns, or 0, by code"),
+            figures: figures(registry),
+            findings: gauges(
+                "finding",
+                "",
+                "How many things a finding of dfs status concerns, or 0, by code",
+            ),
             background: BackgroundMetrics::new(registry),
             clients: ClientMetrics::new(registry),
             mirrors: MirrorMetrics::new(registry),
-            backup_times: GaugeSet::new(registry.gauges(
-                "cluster_backup_job_timestamp",
+            backup_times: GaugeSet::new(gauges(
+                "backup_job_timestamp",
                 "seconds",
                 "The time of the contents of a job's last backup, or of its first run if none has succeeded, in Unix time, by name",
             )),
@@ -306,11 +120,11 @@ impl ClusterMetrics {
                 "",
                 "Namenodes that the leader cannot reach",
             ),
-            namenode_unsound: gauges(
+            namenode_unsound: GaugeSet::new(gauges(
                 "namenode_unsound",
                 "",
                 "1 if a namenode reports a fault, lags or is unreachable, by namenode",
-            ),
+            )),
             certificate_expiry: gauge(
                 "certificate_expiry_timestamp",
                 "seconds",
@@ -401,6 +215,203 @@ impl ClusterMetrics {
         };
         self.namenode_unsound.set(namenodes.iter().map(series));
     }
+}
+
+fn figures(registry: &Registry) -> Vec<(OptionalGauge, Figure)> {
+    let gauge = |noun: &str, unit: &str, help: &str, figure: Figure| {
+        let name = format!("cluster_{noun}");
+        (
+            registry.register(&name, unit, help, OptionalGauge::default()),
+            figure,
+        )
+    };
+    vec![
+        gauge("files", "", "Files", |it| it.status.counts.files),
+        gauge("sessions", "", "Client sessions", |it| {
+            it.status.session_count
+        }),
+        gauge("term", "", "Raft term: grows with each election", |it| {
+            it.status.term
+        }),
+        gauge("chunks", "", "Chunks", |it| it.status.counts.chunks),
+        gauge(
+            "chunks_under_replicated",
+            "",
+            "Chunks with fewer live replicas than their replication factor",
+            |it| it.status.counts.chunks_under_replicated,
+        ),
+        gauge(
+            "chunks_unavailable",
+            "",
+            "Chunks with no live replica",
+            |it| it.status.counts.chunks_unavailable,
+        ),
+        gauge(
+            "chunks_lossy",
+            "",
+            "Chunks with committed bytes that no replica holds",
+            |it| it.status.counts.chunks_lossy,
+        ),
+        gauge("copies_running", "", "Replica copies in progress", |it| {
+            it.status.counts.copies_running
+        }),
+        gauge(
+            "live",
+            "bytes",
+            "Distinct bytes that files, the trash and snapshots use",
+            |it| it.status.counts.live_bytes,
+        ),
+        gauge(
+            "stored",
+            "bytes",
+            "Bytes before replication: the sum of file, open, trash, snapshot, held and unused bytes",
+            |it| it.status.counts.chunk_bytes,
+        ),
+        gauge("file", "bytes", "Bytes that live files use", |it| {
+            it.stored.file_bytes
+        }),
+        gauge(
+            "open",
+            "bytes",
+            "Bytes of deleted files that are still open, and of uploads",
+            |it| it.stored.open_bytes,
+        ),
+        gauge(
+            "trash",
+            "bytes",
+            "Bytes that files in the trash use, and no live file",
+            |it| it.stored.trash_bytes,
+        ),
+        gauge("snapshot", "bytes", "Bytes that only snapshots use", |it| {
+            it.stored.snapshot_bytes
+        }),
+        gauge(
+            "held",
+            "bytes",
+            "Bytes that are kept only for backups",
+            |it| it.stored.held_bytes,
+        ),
+        gauge(
+            "unused",
+            "bytes",
+            "Bytes that are unused and not yet reclaimed",
+            |it| it.stored.unused_bytes,
+        ),
+        gauge("capacity", "bytes", "Capacity of all volumes", |it| {
+            it.space.capacity_bytes
+        }),
+        gauge("used", "bytes", "Bytes of all replicas", |it| {
+            it.space.used_bytes
+        }),
+        gauge(
+            "available",
+            "bytes",
+            "Bytes available on the volumes of live datanodes",
+            |it| it.space.available_bytes,
+        ),
+        gauge("datanodes", "", "Registered datanodes", |it| {
+            it.status.datanodes.len() as u64
+        }),
+        gauge(
+            "datanodes_dead",
+            "",
+            "Dead datanodes, except those in maintenance or decommissioned",
+            |it| it.datanodes(|one| !one.alive && !is_let_go(one) && !is_unreachable(one)),
+        ),
+        gauge(
+            "datanodes_away",
+            "",
+            "Datanodes in maintenance that send no heartbeats",
+            |it| it.datanodes(|one| !one.alive && one.state() == DatanodeAdminState::Maintenance),
+        ),
+        gauge(
+            "datanodes_full",
+            "",
+            "Datanodes that are almost full and accept no new data",
+            |it| it.datanodes(is_almost_full),
+        ),
+        gauge(
+            "volumes_failed",
+            "",
+            "Volumes taken out of service after a failure",
+            |it| it.volumes(|one| one.failed),
+        ),
+        gauge(
+            "volumes_hanging",
+            "",
+            "Volumes whose disks do not respond",
+            |it| it.volumes(|one| one.hanging),
+        ),
+        gauge(
+            "namenodes_disk_low",
+            "",
+            "Namenodes whose free disk space is below their reserve",
+            |it| {
+                it.status
+                    .namenodes
+                    .iter()
+                    .filter(|one| one.disk_low)
+                    .count() as u64
+            },
+        ),
+        gauge("level", "", "Feature level of the cluster", |it| {
+            level::reported(it.status.level).into()
+        }),
+        gauge(
+            "level_supported",
+            "",
+            "Highest feature level that all nodes are known to support",
+            |it| supported_level(it.status).into(),
+        ),
+        gauge(
+            "last_backup_timestamp",
+            "seconds",
+            "When the last complete backup began, in Unix time; 0 if there was none",
+            |it| it.status.last_backup_ms / 1000,
+        ),
+        gauge(
+            "holds",
+            "",
+            "Backups whose chunks are kept from deletion",
+            |it| it.status.holds.len() as u64,
+        ),
+        gauge(
+            "chunks_held",
+            "",
+            "Unused chunks that are kept for a backup",
+            |it| it.status.counts.chunks_held,
+        ),
+        gauge(
+            "chunks_held_unavailable",
+            "",
+            "Chunks that are kept for a backup and have no live replica",
+            |it| it.status.counts.chunks_held_unavailable,
+        ),
+        gauge(
+            "paused",
+            "",
+            "1 while deletion, repair and balancing are paused",
+            |it| it.status.paused.into(),
+        ),
+        gauge(
+            "recovering",
+            "",
+            "1 while the cluster is in recovery, and therefore read-only",
+            |it| it.status.recovery.is_some().into(),
+        ),
+        gauge(
+            "datanodes_refused",
+            "",
+            "Datanode processes that the leader refused to register in the last minutes",
+            |it| it.status.refused.len() as u64,
+        ),
+        gauge(
+            "datanodes_ahead",
+            "",
+            "Datanodes with chunks that are newer than the metadata",
+            |it| it.datanodes(|one| one.is_ahead),
+        ),
+    ]
 }
 
 /// The datanodes that are not decommissioned.

@@ -160,11 +160,13 @@ async function troubles() {
   Object.assign(status.datanodes[199], { heartbeat_age_ms: 8000, write_streams: 5, copies: 2, volumes });
   const samples = [100, 200, 250].map((used_bytes, index) => ({ time_ms: time_ms + index * 60000, used_bytes }));
   Object.assign(told.space, { capacity_bytes: 1000, used_bytes: 250, available_bytes: 750, full_in_seconds: 7200, samples });
-  Object.assign(told.safety, { level: "warned", repair: { state: "running", text: "Re-replication is running.", seconds_left: 90 } });
+  const findings = [{ code: "under-replicated", text: "<b>3 chunks lack replicas.", advice: "The repair is running." }];
+  Object.assign(told.safety, { level: "warned", findings, repair: { state: "running", seconds_left: 90 } });
   told.work = ["re-replication", "decommission", "balance"].map((kind, index) => ({ kind, text: kind, left: index + 1, of: 10 }));
   told.slow = [{ time_ms, duration_ms: 3000, operation: "OPEN", path: "/slow", user: "root", asked_through: told.gateway, status: 200 }];
   await tell(told);
-  await reads(page.locator("#safety.warned"), "Re-replication is running. About 1 min 30 s to go.");
+  await reads(page.locator("#safety.warned li"), "<b>3 chunks lack replicas. The repair is running. under-replicated");
+  await reads(page.locator("#safety.warned li"), "The repair needs about 1 min 30 s more.");
   await firstRow(page, "Namenodes", { Lag: "7 entries" });
   await firstRow(page, "Datanodes", { Id: "199", Class: "ssd", Heartbeat: "8 s ago", Writes: "5", Copies: "2", Disks: "1 of 1 unhealthy" });
   for (const [name, text] of Object.entries({ Term: "41", Used: "250 B", "Full in": "2 h" })) is(await fact(page, name).textContent(), text, name);
@@ -314,9 +316,9 @@ async function moves() {
   async function hears(...counts) {
     for (const count of counts) {
       told.status.datanodes[0].replicas = count;
-      told.safety.text += "!";
+      told.safety.margin += "!";
       await tell(told);
-      await reads(page.locator("#safety"), told.safety.text);
+      await reads(page.locator("#safety"), told.safety.margin);
     }
   }
   await hears(1, 2, 3);
