@@ -71,7 +71,7 @@ fn a_namenode_with_a_damaged_table_stops_is_named_and_is_replaced() {
         nodes.start("n3");
         assert!(nodes.wait_exit("n3").contains("Corruption"));
     }
-    nodes.wait_verdict(&format!("Namenode {}", nodes.address("n3")));
+    nodes.wait_verdict(&nodes.address("n3"));
     let transfer = nodes.dfs(&["namenode", "transfer", &id]);
     transfer.fails(1, "does not respond");
     nodes.check_tree("tree");
@@ -112,7 +112,7 @@ fn a_leader_whose_disk_hangs_hands_over_and_is_named() {
     tool("fsfreeze", &["--freeze", &disk]).ok();
     let frozen = Frozen(disk.clone());
     make_directories(&nodes, "while-frozen", 1);
-    nodes.wait_verdict(&format!("Namenode {}", nodes.address("n1")));
+    nodes.wait_verdict(&nodes.address("n1"));
     eventually("another namenode leads", || {
         ["n2", "n3"]
             .iter()
