@@ -111,7 +111,7 @@ fn certificates(status: &StatusReply) -> Option<Finding> {
     Finding::new(code, 1, &text, "Renew the certificate.")
 }
 
-/// New files bear dates of the future, and nothing else tells why.
+/// Explains why new files have dates in the future.
 fn time_is_ahead(status: &StatusReply) -> Option<Finding> {
     let ahead = match status.time_ahead_ms / 60_000 {
         minutes @ 0..120 => counted(minutes, "minute", "minutes"),
