@@ -49,7 +49,7 @@ pub struct Entry {
     pub device: u64,
     /// The id of its local mount, which distinguishes bind mounts too; 0 before Linux 5.8.
     pub mount: u64,
-    /// False only if it has neither extended attributes nor an ACL.
+    /// False only if it has no extended attributes, no ACL and no S3 record.
     pub may_have_xattrs: bool,
     /// The precision of its times, in nanoseconds.
     pub time_unit_ns: u32,

@@ -225,7 +225,8 @@ pub struct MarkedListing {
     /// The page.
     #[prost(message, required, tag = "1")]
     pub listing: Listing,
-    /// For each entry, false only if it is known to have no extended attributes other than ACLs.
+    /// For each entry, false only if it is known to have neither an S3 record nor extended
+    /// attributes other than ACLs.
     #[prost(bool, repeated, tag = "2")]
     pub has_xattrs: Vec<bool>,
 }

@@ -22,7 +22,7 @@ fn carriers(property: Property) -> &'static [&'static str] {
     match property {
         Property::Replication => &["settings", "small", "large"],
         Property::BlockSize => &["small", "large"],
-        Property::ObjectRecord => &["settings", "small", "large"],
+        Property::ObjectRecord => &["settings", "small", "large", "without-headers"],
         Property::Quota
         | Property::StoragePolicy
         | Property::TrashExemption
@@ -57,7 +57,12 @@ async fn make_tree(fs: &FileSystem, top: &str) {
         fs.mkdir_all(at(name), 0o755).await.expect("a directory");
     }
     let options = WriteOptions::default();
-    for (name, length) in [("small", 100), ("large", 0), ("implicit/file", 4096)] {
+    for (name, length) in [
+        ("small", 100),
+        ("large", 0),
+        ("without-headers", 100),
+        ("implicit/file", 4096),
+    ] {
         let bytes = content(1, length).into();
         fs.write_file(at(name), bytes, &options)
             .await
@@ -80,6 +85,7 @@ async fn make_tree(fs: &FileSystem, top: &str) {
         "implicit/file",
         "small",
         "large",
+        "without-headers",
     ] {
         let change = AttributeChange {
             uid: Some(OWNER),
@@ -225,4 +231,31 @@ async fn each_copier_keeps_reports_or_leaves_out_each_property_as_the_manual_say
         }
         assert_eq!(run.status, Some(is_any_reported.into()), "{}", run.err);
     }
+}
+
+#[tokio::test]
+async fn a_restore_in_place_undoes_a_later_change_of_the_storage_policy() {
+    let work = tempfile::tempdir().unwrap();
+    let cluster = Cluster::up(&work, &[]).with_superuser();
+    let config = ClusterConfig::new(vec![cluster.address.clone()], Default::default());
+    let fs = FileSystem::connect(config).await.unwrap();
+    cluster.run(["mkdir", "-p", "/top/had", "/top/lacked"]).ok();
+    let set = async |path: &str, values: InodeProperties| {
+        let inode = fs.stat(path).await.unwrap().inode.into();
+        let refused = fs.set_properties(inode, &values, &[Property::StoragePolicy]);
+        assert_eq!(refused.await.unwrap(), []);
+    };
+    let policy = async |path: &str| {
+        let inode = fs.stat(path).await.unwrap().inode.into();
+        fs.properties(inode).await.unwrap().storage_policy
+    };
+    set("/top/had", unusual_values()).await;
+    cluster.run(["snapshot", "allow", "/top"]).ok();
+    cluster.run(["snapshot", "create", "/top", "s"]).ok();
+    set("/top/had", InodeProperties::default()).await;
+    set("/top/lacked", unusual_values()).await;
+
+    cluster.run(["snapshot", "restore", "/top", "s"]).ok();
+    assert_eq!(policy("/top/had").await, unusual_values().storage_policy);
+    assert_eq!(policy("/top/lacked").await, None);
 }

@@ -7,6 +7,7 @@ use super::metadata::Wanted;
 use super::walk::Visit;
 use super::{Run, buckets, copy};
 use crate::losses::{Attribute, Loss};
+use crate::policy::XattrScope;
 use crate::report::in_source;
 use crate::tree::{Entry, existing};
 
@@ -47,19 +48,27 @@ pub(super) async fn backfill(visit: &Visit, source: &Entry, copy: &Entry) -> Res
     Ok(differed)
 }
 
-/// Outside a mirror, reads the properties only of an object, so that a plain file costs no request.
+/// Outside a mirror, reads the properties only of a marked entry, so that a plain file costs no request.
 pub(super) async fn read_object(visit: &Visit, wanted: &mut Wanted) -> Result<()> {
-    let is_object = wanted.xattrs.keys().any(|it| it.starts_with(OBJECT_XATTRS));
-    if !is_object || wanted.properties.is_some() || visit.run.owners.has_local_target() {
+    let (run, source) = (&visit.run, &wanted.source);
+    let may_be_object = source.may_have_xattrs
+        && run.policy.xattrs != XattrScope::None
+        && matches!(source.kind(), InodeKind::File | InodeKind::Directory);
+    if !may_be_object || wanted.properties.is_some() || run.owners.has_local_target() {
         return Ok(());
     }
-    match in_source(visit.source.properties(&wanted.source).await)? {
-        Some(found) if found.is_complete => wanted.properties = Some(found),
-        found => {
+    let has_headers = wanted.xattrs.keys().any(|it| it.starts_with(OBJECT_XATTRS));
+    match in_source(visit.source.properties(source).await)? {
+        Some(found) if found.is_complete => {
+            wanted.properties =
+                Some(found).filter(|it| has_headers || !it.object_record.is_empty());
+        }
+        found if has_headers => {
             let attribute = Attribute::Property(Property::ObjectRecord);
             let loss = Loss::new(attribute, "the source does not show it", found.is_some());
             wanted.losses.push(loss);
         }
+        _ => {}
     }
     Ok(())
 }

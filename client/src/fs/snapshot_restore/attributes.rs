@@ -141,6 +141,9 @@ async fn attribute_changes(
     live: &Attributes,
     with_times: bool,
 ) -> Result<Vec<OperationKind>> {
+    if is_same_version(source, live) {
+        return Ok(Vec::new());
+    }
     let location = || Location::inode(InodeId(live.inode));
     let wanted = fs.all_xattrs(InodeId(source.inode)).await?;
     let present = fs.all_xattrs(InodeId(live.inode)).await?;
@@ -257,9 +260,6 @@ impl Restore<'_> {
         with_times: bool,
     ) -> Result<Vec<Error>> {
         let (fs, live) = (self.fs, self.fs.stat_link(id).await?);
-        if is_same_version(source, &live) {
-            return Ok(Vec::new());
-        }
         // Read first, because the restored mode may forbid it.
         let (wanted, mut mask) = self.outdated_properties(source, &live).await?;
         let changes = attribute_changes(fs, &self.caller, source, &live, with_times).await?;
@@ -298,10 +298,8 @@ impl Restore<'_> {
         live: &Attributes,
         with_times: bool,
     ) -> Result<bool> {
-        if is_same_version(source, live) {
-            return Ok(false);
-        }
         let changes = attribute_changes(self.fs, &self.caller, source, live, with_times).await?;
+        // A change of the storage policy leaves the version as it is, so properties are always compared.
         Ok(!changes.is_empty() || !self.outdated_properties(source, live).await?.1.is_empty())
     }
 
@@ -313,14 +311,13 @@ impl Restore<'_> {
     ) -> Result<(InodeProperties, Vec<Property>)> {
         let wanted = self.fs.properties(source.inode.into()).await?;
         let present = self.fs.properties(live.inode.into()).await?;
-        // A quota or a policy that was lost with its directory returns. One that was changed stays so.
+        // A quota returns only with a lost directory, so that a restore never undoes an operator's limit.
         let is_lost = live.inode != live_inode(source.inode);
         let mut mask = mask_of(&wanted, &present);
         mask.retain(|property| match property {
             Property::Quota => {
                 is_lost && present.quota.is_none() && (self.is_in_place || self.caller.uid == 0)
             }
-            Property::StoragePolicy => is_lost && present.storage_policy.is_none(),
             // The attributes include it.
             Property::Replication => false,
             _ => true,

@@ -12,6 +12,7 @@ use crate::namespace::error::OpError;
 use crate::namespace::path::{self, Node};
 use crate::namespace::permission::{self, EXECUTE, READ};
 use crate::namespace::{delegation, inode};
+use crate::store::records::InodeRecord;
 use crate::store::{self, Read, StoreError};
 
 const LIMIT_DEFAULT: usize = 1_000;
@@ -28,7 +29,7 @@ pub(super) fn query(
     let node = path::resolve(read, caller, &query.location, true)?;
     if !inode::is_directory(&node.inode) {
         let listing = list_itself(query, &node);
-        let has_xattrs = vec![node.inode.xattr_count > 0; listing.entries.len()];
+        let has_xattrs = vec![is_marked(&node.inode); listing.entries.len()];
         return Ok(MarkedListing {
             listing,
             has_xattrs,
@@ -106,7 +107,7 @@ fn list_itself(query: &List, node: &Node) -> Listing {
     }
 }
 
-/// Returns whether each entry has extended attributes.
+/// Returns whether each entry [is marked](is_marked).
 fn add_attributes(read: &impl Read, listing: &mut Listing) -> Result<Vec<bool>, StoreError> {
     let mut has_xattrs = Vec::with_capacity(listing.entries.len());
     for entry in &mut listing.entries {
@@ -116,7 +117,12 @@ fn add_attributes(read: &impl Read, listing: &mut Listing) -> Result<Vec<bool>, 
         })?;
         entry.attributes = Some(inode::attributes(id, &record));
         entry.covered = delegation::is_covered(&record);
-        has_xattrs.push(record.xattr_count > 0);
+        has_xattrs.push(is_marked(&record));
     }
     Ok(has_xattrs)
+}
+
+/// Whether a copier has to ask for more than the attributes.
+fn is_marked(inode: &InodeRecord) -> bool {
+    inode.xattr_count > 0 || !inode.object_record.is_empty()
 }

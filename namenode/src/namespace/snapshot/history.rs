@@ -7,6 +7,7 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
 use cairn_protocol::ids::{ChunkId, InodeId, MapId};
+use cairn_protocol::level;
 
 use super::{counters, counters_mut};
 use crate::namespace::context::Stamp;
@@ -47,7 +48,7 @@ pub(in crate::namespace) fn record(
             && let (old_born, old) = history::split_born(txn, key, old)?
             && old_born < newest
         {
-            if writes == Writes::InPlace || looks_the_same(key, old, new)? {
+            if writes == Writes::InPlace || looks_the_same(stamp, key, old, new)? {
                 born = old_born;
             } else {
                 kept.push(KeptRecord {
@@ -80,7 +81,7 @@ pub(in crate::namespace) fn record(
 }
 
 /// Whether a snapshot may see the new value in place of the old one.
-fn looks_the_same(key: &[u8], old: &[u8], new: Option<&[u8]>) -> Result<bool, StoreError> {
+fn looks_the_same(stamp: Stamp, key: &[u8], old: &[u8], new: Option<&[u8]>) -> Result<bool, StoreError> {
     let Some(new) = new else {
         return Ok(false);
     };
@@ -100,7 +101,7 @@ fn looks_the_same(key: &[u8], old: &[u8], new: Option<&[u8]>) -> Result<bool, St
             tail: None,
             snapshottable: false,
             snapshots_below: 0,
-            storage_policy: None,
+            storage_policy: (record.storage_policy).filter(|_| stamp.level >= level::V0_6),
             ..record
         })
     };
