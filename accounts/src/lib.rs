@@ -120,7 +120,16 @@ impl Accounts {
 
     async fn local_user(&self, name: &str) -> Result<Option<UserIds>, Error> {
         let account = self.name_service.user(name).await.map_err(unavailable)?;
-        Ok(account.or_else(|| name.parse().ok().map(UserIds::private)))
+        let (None, Ok(uid)) = (&account, name.parse()) else {
+            return Ok(account);
+        };
+        let ids = self
+            .name_service
+            .without_account(uid)
+            .await
+            .map_err(unavailable)?;
+        ids.map(Some)
+            .map_err(|cause| refused(ErrorCode::Unauthenticated, cause))
     }
 
     /// A snapshot that names these ids, which may repeat. An id stays a number if it has no name,

@@ -386,6 +386,9 @@ async fn authenticated(
 ) -> anyhow::Result<(Caller, Option<String>)> {
     let told = waiting::said(fs, global.timeout, fs.who_am_i()).await;
     let (known, token) = told?;
+    if global.user.is_some() && token.as_ref().is_some_and(|it| it.acts_for_others) {
+        return Ok((known, None));
+    }
     if let (Some(token), Some(asked)) = (&token, &global.user)
         && *asked != token.user
         && *asked != known.uid.to_string()

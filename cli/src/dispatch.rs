@@ -2,6 +2,8 @@
 
 use std::ffi::OsStr;
 
+use cairn_roles::machine;
+
 use crate::arguments::{Arguments, Command, grammar};
 use crate::commands::with_session;
 use crate::global::Global;
@@ -29,6 +31,11 @@ pub(crate) async fn run(arguments: Arguments, cluster_paths: &[&OsStr]) -> anyho
         Command::Umount(umount) => umount.run().await,
         Command::Csi(csi) => csi.run(&global).await,
         Command::Up(up) => up.run(&global).await,
+        Command::Setup(setup) => machine::setup(setup).await.map(|()| Ending::Done),
+        Command::Join(join) => machine::join(join, global.timeout)
+            .await
+            .map(|()| Ending::Done),
+        Command::Agent(agent) => machine::agent::run(agent).await.map(|()| Ending::Done),
         Command::Namenode(namenode) => namenode.run(&global).await,
         Command::Datanode(datanode) => datanode.run(&global).await,
         command => {
@@ -68,6 +75,7 @@ async fn run_in(
         Command::Cp(cp) => cp.run(session).await?,
         Command::Df(df) => df.run(session).await?,
         Command::HadoopConfig(config) => config.run(session).await?,
+        Command::Console(console) => console.run(session).await?,
         Command::Du(du) => du.run(session).await?,
         Command::Expire(expire) => expire.run(session).await?,
         Command::Find(find) => find.run(session).await?,
@@ -117,6 +125,9 @@ async fn run_in(
         | Command::Umount(_)
         | Command::Csi(_)
         | Command::Up(_)
+        | Command::Setup(_)
+        | Command::Join(_)
+        | Command::Agent(_)
         | Command::Namenode(_)
         | Command::Datanode(_) => {
             unreachable!("run() has its own ways for commands that need no session")

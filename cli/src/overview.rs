@@ -8,7 +8,10 @@ const EXAMPLES: &str = "  dfs up --dir ~/cairn-data    Start a cluster on this m
 
 /// Each heading with its commands, in the order shown.
 const GROUPS: [(&str, &str); 7] = [
-    ("Start here", "up status mount umount man completions help"),
+    (
+        "Start here",
+        "up setup join status console mount umount man completions help",
+    ),
     (
         "Files",
         "ls tree find stat test du count cat head tail text checksum mkdir touch append truncate \
@@ -23,7 +26,7 @@ const GROUPS: [(&str, &str); 7] = [
     ("Logins", "login logout whoami token"),
     (
         "Cluster",
-        "df top client limit admin namenode datanode hadoop-config csi",
+        "df top client limit admin namenode datanode agent hadoop-config csi",
     ),
 ];
 

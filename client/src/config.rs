@@ -36,6 +36,9 @@ pub struct ClusterConfig {
     pub tls: Option<Tls>,
     /// Says who asks, where the cluster believes nobody without.
     pub token: Option<UserToken>,
+    /// The socket of a joined machine's agent. Without `token`, the client gets the token of this
+    /// process's user there, and keeps it valid.
+    pub agent: Option<std::path::PathBuf>,
     /// The most that one sequential reader fetches ahead, 1 MiB to 128 MiB. Default 128 MiB.
     pub read_ahead_bytes: usize,
     /// The same over all readers, as [`crate::MemoryUse::read_ahead_bytes`] counts it. At least
@@ -60,6 +63,7 @@ impl ClusterConfig {
             read_ahead_bytes_max: budget / 3 * 2,
             tls: None,
             token: None,
+            agent: None,
         }
     }
 

@@ -149,6 +149,11 @@ impl Overrides {
         };
         match (self.certificate, self.key) {
             _ if self.token_only => (security.certificate, security.key) = Default::default(),
+            (Some(_), Some(_)) if security.auth != Auth::Tokens => {
+                return Err(bad(
+                    "a certificate is set, but no CA: give the cluster's CA with --ca or CAIRN_CA, or unset the certificate",
+                ));
+            }
             (Some(certificate), Some(key)) => {
                 (security.certificate, security.key) = (certificate, key);
             }
@@ -184,6 +189,9 @@ fn locate(named: &[String], files: &[PathBuf]) -> Result<(ClusterFile, Source)> 
         return Ok((file, Source::Default));
     };
     file = config::load(path).map_err(bad)?;
+    if let Some(machine) = file.security.machine() {
+        file.namenodes = machine.state().map_err(bad)?.namenodes;
+    }
     file.namenodes = addresses(&file.namenodes)
         .map_err(|cause| bad(format_args!("namenodes in {}: {cause}", path.display())))?;
     Ok((file, Source::File(path.clone())))
@@ -218,10 +226,17 @@ impl Cluster {
     /// Reads the credentials into `config`, if the cluster needs any.
     pub fn secure(&self, config: ClusterConfig) -> Result<ClusterConfig> {
         let Some(tls) = self.tls()? else {
+            if self.has_credentials() && self.security.machine().is_none() {
+                return Err(bad(
+                    "a token is set, but no CA, and a token is sent only over TLS: give the cluster's CA with --ca or CAIRN_CA, or unset the token",
+                ));
+            }
             return Ok(config);
         };
+        let machine = self.security.machine().filter(|_| !self.has_credentials());
         Ok(ClusterConfig {
             tls: Some(tls),
+            agent: machine.map(|it| it.socket()),
             token: self.token()?,
             ..config
         })
@@ -231,9 +246,7 @@ impl Cluster {
     /// change of the CA by passing the result to [`Tls::renew`] now and then.
     pub fn tls(&self) -> Result<Option<Tls>> {
         let files = self.security.read_for_client().map_err(bad)?;
-        let tls = files
-            .map(|files| Tls::new(&files.ca, files.own()))
-            .transpose();
+        let tls = files.map(|files| files.tls()).transpose();
         tls.map_err(|cause| bad(format_args!("[security]: {cause}")))
     }
 
@@ -244,6 +257,7 @@ impl Cluster {
             &mut self.security.ca,
             &mut self.security.certificate,
             &mut self.security.key,
+            &mut self.security.machine,
         ] {
             if let Ok(Ok(absolute)) = config::path::resolve(path.clone()).map(std::path::absolute) {
                 *path = absolute;

@@ -31,6 +31,7 @@
 #![warn(clippy::expect_used)]
 
 pub mod acl;
+mod agent;
 mod attribute_change;
 mod background;
 mod boot_time;

@@ -6,9 +6,9 @@ use std::fmt;
 use std::time::Duration;
 
 use rcgen::{
-    BasicConstraints, CertificateParams, CertificateRevocationListParams, DnType,
-    ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose,
-    RevokedCertParams, SerialNumber,
+    BasicConstraints, CertificateParams, CertificateRevocationListParams,
+    CertificateSigningRequestParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod,
+    KeyPair, KeyUsagePurpose, PublicKeyData, RevokedCertParams, SerialNumber, SubjectPublicKeyInfo,
 };
 use time::OffsetDateTime;
 use x509_parser::extensions::GeneralName;
@@ -68,19 +68,29 @@ impl fmt::Debug for Authority {
 impl Authority {
     /// A new one: its certificate and key.
     pub fn create(name: &str, good_for: Duration, clock: &Clock) -> Result<Issued, AuthorityError> {
-        let mut params = params(name, good_for, clock)?;
-        // What is revoked is looked up by the name of the CA: a later one must not be taken for this one.
-        let serial = DnType::CustomDnType(SERIAL_NUMBER.to_vec());
-        params
-            .distinguished_name
-            .push(serial, clock.now_ns().to_string());
-        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+        let params = authority_params(name, good_for, clock)?;
         let key = KeyPair::generate()?;
         Ok(Issued {
             certificate: params.self_signed(&key)?.pem(),
             key: key.serialize_pem(),
         })
+    }
+
+    /// A new authority, and a second certificate for it that this one has signed.
+    pub fn create_successor(
+        &self,
+        name: &str,
+        good_for: Duration,
+        clock: &Clock,
+    ) -> Result<(Issued, String), AuthorityError> {
+        let mut params = authority_params(name, good_for, clock)?;
+        let key = KeyPair::generate()?;
+        let successor = Issued {
+            certificate: params.self_signed(&key)?.pem(),
+            key: key.serialize_pem(),
+        };
+        params.use_authority_key_identifier_extension = true;
+        Ok((successor, params.signed_by(&key, &self.issuer)?.pem()))
     }
 
     /// The one that [`Authority::create`] made.
@@ -98,7 +108,26 @@ impl Authority {
         good_for: Duration,
         clock: &Clock,
     ) -> Result<Issued, AuthorityError> {
+        let key = KeyPair::generate()?;
+        let public_key = key.subject_public_key_info();
+        Ok(Issued {
+            certificate: self.certify(&public_key, name, alternatives, good_for, clock)?,
+            key: key.serialize_pem(),
+        })
+    }
+
+    /// The same for a key that its owner keeps. `public_key` is a `SubjectPublicKeyInfo` in DER form.
+    pub fn certify(
+        &self,
+        public_key: &[u8],
+        name: &str,
+        alternatives: Vec<String>,
+        good_for: Duration,
+        clock: &Clock,
+    ) -> Result<String, AuthorityError> {
         let mut params = params(name, good_for, clock)?;
+        // The default derives from the key, and browsers refuse a serial number that is used twice.
+        params.serial_number = Some(SerialNumber::from(rand::random::<u64>()));
         params.subject_alt_names = CertificateParams::new(alternatives)?.subject_alt_names;
         params.use_authority_key_identifier_extension = true;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
@@ -106,11 +135,8 @@ impl Authority {
             ExtendedKeyUsagePurpose::ServerAuth,
             ExtendedKeyUsagePurpose::ClientAuth,
         ];
-        let key = KeyPair::generate()?;
-        Ok(Issued {
-            certificate: params.signed_by(&key, &self.issuer)?.pem(),
-            key: key.serialize_pem(),
-        })
+        let key = SubjectPublicKeyInfo::from_der(public_key)?;
+        Ok(params.signed_by(&key, &self.issuer)?.pem())
     }
 
     /// The text of the CA's file with `certificate` on the list of what is revoked. The list stands behind the CA's certificate, so
@@ -148,6 +174,53 @@ impl Authority {
         let list = list.signed_by(&self.issuer)?.pem()?;
         Ok(without_list(file) + &list)
     }
+}
+
+fn authority_params(
+    name: &str,
+    good_for: Duration,
+    clock: &Clock,
+) -> Result<CertificateParams, AuthorityError> {
+    let mut params = params(name, good_for, clock)?;
+    // What is revoked is looked up by the name of the CA: a later one must not be taken for this one.
+    let serial = DnType::CustomDnType(SERIAL_NUMBER.to_vec());
+    params
+        .distinguished_name
+        .push(serial, clock.now_ns().to_string());
+    // It may have to sign its successor.
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    Ok(params)
+}
+
+/// A new private key.
+pub fn generate_key() -> Result<String, AuthorityError> {
+    Ok(KeyPair::generate()?.serialize_pem())
+}
+
+/// A certificate request in DER form, which shows that its sender has this private key.
+pub fn request(key: &str) -> Result<Vec<u8>, AuthorityError> {
+    let request = CertificateParams::default().serialize_request(&KeyPair::from_pem(key)?)?;
+    Ok(request.der().to_vec())
+}
+
+/// The public key of a certificate request whose signature is right.
+pub fn requested_key(request: &[u8]) -> Result<Vec<u8>, AuthorityError> {
+    let request = CertificateSigningRequestParams::from_der(&request.into())?;
+    Ok(request.public_key.subject_public_key_info())
+}
+
+/// The CA among the certificates in `authorities` that has signed the first one in `certificate`.
+/// Dates are not checked.
+pub fn find_issuer(certificate: &[u8], authorities: &[u8]) -> Option<Description> {
+    let block = first_block(certificate).ok()?;
+    let certificate = block.parse_x509().ok()?;
+    let mut authorities = Pem::iter_from_buffer(authorities).map_while(Result::ok);
+    let issuer = authorities.find(|block| {
+        (block.parse_x509())
+            .is_ok_and(|it| certificate.verify_signature(Some(it.public_key())).is_ok())
+    })?;
+    describe_block(&issuer).ok()
 }
 
 fn revocation(serial_number: SerialNumber, revocation_time: OffsetDateTime) -> RevokedCertParams {
@@ -228,14 +301,34 @@ pub struct Description {
     pub good_until_secs: i64,
     /// True for an authority's.
     pub is_authority: bool,
+    /// The subject's common name.
+    pub name: String,
+    /// Its `SubjectPublicKeyInfo`, in DER form.
+    pub public_key: Vec<u8>,
+}
+
+impl Description {
+    /// When this share of its lifetime has passed, in milliseconds since 1970. The lifetime of one
+    /// that [`Authority`] has issued starts at its issue.
+    pub fn time_ms_at(&self, share: f64) -> u64 {
+        let issued = self.good_from_secs as f64 + BACKDATED.as_secs_f64();
+        ((issued + (self.good_until_secs as f64 - issued) * share) * 1000.0) as u64
+    }
 }
 
 /// Reads the first certificate in a PEM text.
 pub fn describe(pem: &[u8]) -> Result<Description, AuthorityError> {
-    let block = first_block(pem)?;
+    describe_block(&first_block(pem)?)
+}
+
+fn describe_block(block: &Pem) -> Result<Description, AuthorityError> {
     let certificate = block
         .parse_x509()
         .map_err(|error| AuthorityError(format!("not a certificate: {error}")))?;
+    let name = certificate
+        .subject()
+        .iter_common_name()
+        .find_map(|it| it.as_str().ok());
     let alternatives = certificate
         .subject_alternative_name()
         .map_err(|error| AuthorityError(format!("names in the certificate: {error}")))?;
@@ -250,6 +343,8 @@ pub fn describe(pem: &[u8]) -> Result<Description, AuthorityError> {
         good_from_secs: certificate.validity().not_before.timestamp(),
         good_until_secs: certificate.validity().not_after.timestamp(),
         is_authority: certificate.is_ca(),
+        name: name.unwrap_or_default().to_owned(),
+        public_key: certificate.public_key().raw.to_vec(),
     })
 }
 

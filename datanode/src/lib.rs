@@ -28,4 +28,4 @@ mod volumes;
 pub use config::DatanodeConfig;
 pub use error::DatanodeError;
 pub use first_start::check_first_start;
-pub use server::Datanode;
+pub use server::{Datanode, advertised};

@@ -311,11 +311,13 @@ impl Parts {
             transfer,
             commands,
             volumes,
+            tls: tls.clone(),
         });
         let shutdown = tasks.shutdown_token();
         let options = ServerOptions {
             connections_max: cairn_daemon::open_files::connections_allowed(config.connections_max),
             tls,
+            is_local: config.security.auth == cairn_protocol::config::Auth::Local,
             ..ServerOptions::default()
         };
         tasks.component("server", |_| serve(listener, service, options, shutdown));
@@ -329,7 +331,7 @@ pub(crate) fn tls(config: &DatanodeConfig) -> Result<Option<Tls>, DatanodeError>
     let Some(files) = files.map_err(|error| bad(&error))? else {
         return Ok(None);
     };
-    let tls = Tls::new(&files.ca, files.own());
+    let tls = files.tls();
     tls.map(Some).map_err(|error| bad(&error))
 }
 
@@ -429,7 +431,7 @@ fn introduction(config: &DatanodeConfig, port: u16, mut rng: StdRng) -> Introduc
 }
 
 /// Where others reach us: as configured, with the port that was really bound in place of port 0.
-pub(crate) fn advertised(config: &DatanodeConfig, port: u16) -> String {
+pub fn advertised(config: &DatanodeConfig, port: u16) -> String {
     if let Some((name, configured)) = config.advertise.rsplit_once(':') {
         return if configured == "0" {
             format!("{name}:{port}")
@@ -487,6 +489,17 @@ struct DatanodeService {
     transfer: Transfer,
     commands: Commands,
     volumes: Arc<Volumes>,
+    tls: Option<Tls>,
+}
+
+impl DatanodeService {
+    fn may_act_as(&self, peer: &Peer, role: Role) -> bool {
+        let admits_plain = self
+            .tls
+            .as_ref()
+            .is_none_or(|it| it.openness().admits(Some(role)));
+        peer.proof.allows(role) && (peer.proof.is_encrypted() || admits_plain)
+    }
 }
 
 impl Service for DatanodeService {
@@ -500,7 +513,7 @@ impl Service for DatanodeService {
     async fn call(&self, peer: &Peer, request: Request) -> Result<Reply, RpcError> {
         let method = Method::from_number(request.method);
         if let Some(role) = method.and_then(needed_role)
-            && !peer.proof.allows(role)
+            && !self.may_act_as(peer, role)
         {
             return Err(refuse(peer, request.method, role));
         }

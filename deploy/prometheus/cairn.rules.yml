@@ -237,13 +237,20 @@ groups:
         labels: {severity: warn}
         annotations:
           summary: "A certificate expires within 30 days"
-          description: "dfs status names the node. Renew its certificate, or that of the CA: see docs/guide/security.md."
+          description: "dfs status names the node. Check its cairn-agent, or see docs/guide/external-ca.md."
       - alert: CairnCertificateExpiresNow
         expr: min(dfs_namenode_cluster_certificate_expiry_timestamp_seconds and dfs_namenode_cluster_answers == 1) - time() < 2 * 86400
         labels: {severity: page}
         annotations:
           summary: "A certificate expires within 2 days, or has expired"
-          description: "A node with an expired certificate cannot be reached. dfs status names the node. Renew its certificate, or that of the CA: see docs/guide/security.md."
+          description: "A node with an expired certificate cannot be reached. dfs status names the node. Check its cairn-agent, or see docs/guide/external-ca.md."
+      - alert: CairnClusterOpen
+        expr: max(dfs_namenode_cluster_finding{code="cluster-open"} and ignoring (code) dfs_namenode_cluster_answers == 1) > 0
+        for: 1h
+        labels: {severity: warn}
+        annotations:
+          summary: "Anyone who reaches the cluster can act as its superuser"
+          description: "Run dfs admin secure on a namenode's machine: see docs/guide/security.md."
       - alert: CairnMirrorLags
         expr: max by (path) (dfs_namenode_cluster_mirror_lag_seconds) > 3600
         for: 5m

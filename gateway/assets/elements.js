@@ -130,12 +130,14 @@ export function ask(title, content, actions) {
   const why = el("p", { class: "error", role: "alert" });
   const box = el("dialog", { "aria-labelledby": "ask-title" });
   const close = () => box.close();
+  // Tells an action that is still running that the dialog was cancelled.
+  const closed = new AbortController();
   const buttons = actions.map(([text, action, kind]) => button(text, async (event) => {
     event.preventDefault();
     why.textContent = "";
     buttons.forEach((one) => { one.disabled = true; });
     try {
-      await action();
+      await action(closed.signal);
       close();
     } catch (error) {
       why.textContent = error.message;
@@ -147,7 +149,7 @@ export function ask(title, content, actions) {
   const form = el("form", { method: "dialog", onsubmit: (event) => event.preventDefault() },
     heading, content, why, el("div", { class: "actions" }, button(actions.length ? "Cancel" : "Close", close), buttons));
   box.append(form);
-  box.addEventListener("close", () => box.remove());
+  box.addEventListener("close", () => { closed.abort(); box.remove(); });
   document.body.append(box);
   box.showModal();
   return close;

@@ -57,9 +57,17 @@ function rename(entry, done) {
   input.select();
 }
 
-function remove(entry, done) {
-  const what = entry.kind === "directory" ? `the directory ${entry.name} and everything below it (${counted(entry.size, "entry", "entries")})` : entry.name;
-  ask(`Delete ${entry.name}?`, el("p", {}, `This removes ${what}. It can be restored only while the trash keeps it.`), [["Delete", async () => {
+async function consequences(entry) {
+  const details = await api("/files/deletion", `path=${entry.path}`);
+  const below = details.names_below === null ? "" : ` (${counted(details.names_below, "entry", "entries")})`;
+  const what = entry.kind === "directory" ? `the directory ${entry.name} and everything below it${below}` : entry.name;
+  return `This removes ${what}. ${details.is_final ? "The trash is off here, so this is final." : "It can be restored only while the trash keeps it."}`;
+}
+
+async function remove(entry, done) {
+  const text = await consequences(entry).catch((error) => say(error.message, true));
+  if (!text) return;
+  ask(`Delete ${entry.name}?`, el("p", {}, text), [["Delete", async () => {
     await webhdfs("DELETE", entry.path, `op=DELETE&recursive=${entry.kind === "directory"}`);
     say(`${entry.name} is deleted`);
     done();
@@ -71,9 +79,13 @@ function permissions(entry, done) {
   const owner = field("Owner", entry.owner);
   const group = field("Group", entry.group);
   ask(`Permissions of ${entry.name}`, el("div", {}, mode.node, owner.node, group.node), [["Change", async () => {
-    if (mode.input.value !== entry.mode) await webhdfs("PUT", entry.path, `op=SETPERMISSION&permission=${encodeURIComponent(mode.input.value)}`);
-    const changed = [["owner", owner.input.value, entry.owner], ["group", group.input.value, entry.group]].filter(([, now, was]) => now !== was);
+    const octal = mode.input.value.trim();
+    if (octal !== entry.mode && !/^[0-7]{3,4}$/.test(octal)) throw new Error("A mode has three or four octal digits, such as 640.");
+    const changed = [["owner", owner.input.value.trim(), entry.owner], ["group", group.input.value.trim(), entry.group]].filter(([, now, was]) => now !== was);
+    if (changed.some(([, now]) => !now)) throw new Error("The owner and the group must not be empty.");
+    // Whoever may change the owner or the group may also change the mode, so a refusal changes nothing.
     if (changed.length) await webhdfs("PUT", entry.path, `op=SETOWNER&${changed.map(([name, now]) => `${name}=${encodeURIComponent(now)}`).join("&")}`);
+    if (octal !== entry.mode) await webhdfs("PUT", entry.path, `op=SETPERMISSION&permission=${octal}`);
     say(`Permissions of ${entry.name} were changed`);
     done();
   }, "main"]]);
@@ -130,14 +142,17 @@ async function send(directory, files, line, refresh) {
     const path = below(directory, file.name);
     const bar = el("progress", { max: file.size || 1, value: 0, "aria-label": `Upload of ${file.name}` });
     line.replaceChildren(`Uploading ${file.name} `, bar);
-    const put = (overwrite) => upload(path, file, overwrite, (loaded) => { bar.value = loaded; });
+    const put = (overwrite, signal) => upload(path, file, overwrite, (loaded) => { bar.value = loaded; }, signal);
     try {
       await put(false);
       say(`${file.name} is uploaded`);
     } catch (error) {
       if (error.code === "FileAlreadyExistsException") {
-        ask(`Replace ${file.name}?`, el("p", {}, "A file with this name already exists. Its content will be replaced."), [["Replace", async () => {
-          await put(true);
+        const text = el("p", {}, "A file with this name already exists. Its content will be replaced.");
+        ask(`Replace ${file.name}?`, text, [["Replace", async (cancelled) => {
+          bar.value = 0;
+          text.replaceChildren(`Uploading ${file.name} `, bar);
+          await put(true, cancelled);
           say(`${file.name} is replaced`);
           refresh();
         }, "danger"]]);

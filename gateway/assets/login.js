@@ -45,8 +45,13 @@ export async function loginActions(onSignedIn) {
   return actions;
 }
 
-/** Completes the flow if the issuer has sent the tab back. */
+/** Signs in with a link of `dfs console`, or completes the flow if the issuer has sent the tab back. */
 export async function finishLogin() {
+  if (location.hash.startsWith("#code=")) {
+    const link_code = location.hash.slice("#code=".length);
+    history.replaceState(null, "", location.pathname);
+    return login({ link_code });
+  }
   const reply = new URLSearchParams(location.search);
   if (!reply.has("state")) return;
   const { issuer, state, verifier, page = "" } = JSON.parse(sessionStorage.getItem(PENDING) ?? "{}");

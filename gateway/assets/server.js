@@ -109,7 +109,7 @@ export async function downloadBlob(path) {
 }
 
 // Progress of uploads is something that fetch does not tell.
-export function upload(path, file, overwrite, onprogress) {
+export function upload(path, file, overwrite, onprogress, signal) {
   return new Promise((done, failed) => {
     const request = new XMLHttpRequest();
     request.open("PUT", url(hdfs(path), `op=CREATE&overwrite=${overwrite}&${SECOND_STEP}`));
@@ -117,6 +117,8 @@ export function upload(path, file, overwrite, onprogress) {
     request.setRequestHeader("Content-Type", "application/octet-stream");
     request.upload.onprogress = (event) => onprogress(event.loaded, event.total);
     request.onerror = () => failed(new Refused(0, "", "the upload was interrupted"));
+    request.onabort = () => failed(new Refused(0, "", "the upload was cancelled"));
+    signal?.addEventListener("abort", () => request.abort());
     request.onload = async () => {
       if (request.status === 201) done();
       else failed(await refused(new Response(request.responseText, { status: request.status })));

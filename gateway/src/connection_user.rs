@@ -17,11 +17,24 @@ struct State {
     pool: FairPool,
     /// The permit is missing if the user was refused.
     user: Option<(u32, Option<Permit>)>,
+    /// The only uid that the connection may act as, if the kernel has named one.
+    local_user: Option<u32>,
 }
 
 /// Runs a new connection.
-pub(crate) fn scope<F: Future>(pool: FairPool, work: F) -> impl Future<Output = F::Output> {
-    CURRENT.scope(Some(Arc::new(Mutex::new(State { pool, user: None }))), work)
+pub(crate) fn scope<F: Future>(
+    pool: FairPool,
+    local_user: Option<u32>,
+    work: F,
+) -> impl Future<Output = F::Output> {
+    CURRENT.scope(
+        Some(Arc::new(Mutex::new(State {
+            pool,
+            user: None,
+            local_user,
+        }))),
+        work,
+    )
 }
 
 /// Wraps work of the current connection for another task.
@@ -47,6 +60,11 @@ pub(crate) fn claim(uid: u32) -> Result<(), TooManyConnections> {
         true => Err(TooManyConnections),
         false => Ok(()),
     }
+}
+
+/// Whether the current connection may act as this user. Outside a connection, nothing may.
+pub(crate) fn may_act_as(uid: u32) -> bool {
+    with(|state| state.local_user.is_none_or(|it| it == uid)) == Some(true)
 }
 
 /// Whether the connection must be closed after its reply.

@@ -67,13 +67,25 @@ pub(crate) fn body_patience(idle: Duration) -> Duration {
     idle.max(BODY_PATIENCE_MIN)
 }
 
+/// What a port serves, and to whom.
+#[derive(Clone)]
+pub(crate) struct Port {
+    pub(crate) router: Router,
+    pub(crate) tls: Option<Tls>,
+    /// Serves the connections without TLS if the port has TLS.
+    pub(crate) health_checks: Router,
+    /// See [`crate::GatewayOptions::is_local`].
+    pub(crate) is_local: bool,
+    /// Requests are signed with a secret, which says who may act as whom.
+    pub(crate) is_signed: bool,
+}
+
 /// Serves until `stop` is cancelled; then connections end after the request that they are at.
 pub(crate) async fn serve(
     listener: TcpListener,
-    router: Router,
+    port: Port,
     settings: GatewaySettings,
     metrics: Arc<Metrics>,
-    tls: Option<Tls>,
     tasks: Tasks,
 ) -> Result<(), GatewayError> {
     let stop = tasks.shutdown_token();
@@ -101,13 +113,32 @@ pub(crate) async fn serve(
         };
         match Places::take(&places, from.ip()) {
             Ok(place) => {
-                let router = router.clone();
+                let local_user = port.is_local.then(|| net::other_local_user(&stream));
                 let stop = stop.clone();
-                let (tls, by_user, settings) = (tls.clone(), by_user.clone(), settings.clone());
+                let (port, by_user, settings) = (port.clone(), by_user.clone(), settings.clone());
                 tasks.request("http connection", async move {
-                    if let Some(stream) = secure(stream, from, tls).await {
-                        let serving = connection(stream, from, router, settings, stop);
-                        connection_user::scope(by_user, serving).await;
+                    match (
+                        secure(stream, from, port.tls.clone()).await,
+                        local_user.unwrap_or(Ok(None)),
+                    ) {
+                        (None, _) => {}
+                        (Some(stream), Err(failure)) => {
+                            farewell(
+                                stream,
+                                StatusCode::FORBIDDEN,
+                                &format!("{}\n", failure.message),
+                            )
+                            .await;
+                        }
+                        (Some(stream), Ok(local_user)) => {
+                            let router = match (&stream, &port.tls) {
+                                (Stream::Plain(_), Some(_)) => port.health_checks,
+                                _ => port.router,
+                            };
+                            let serving = connection(stream, from, router, settings, stop);
+                            let local_user = local_user.filter(|_| !port.is_signed);
+                            connection_user::scope(by_user, local_user, serving).await;
+                        }
                     }
                     drop(place);
                     Ok::<(), GatewayError>(())
@@ -117,7 +148,7 @@ pub(crate) async fn serve(
                 let Ok(place) = Arc::clone(&farewells).try_acquire_owned() else {
                     continue;
                 };
-                let secured = timeout(FAREWELL, secure(stream, from, tls.clone()));
+                let secured = timeout(FAREWELL, secure(stream, from, port.tls.clone()));
                 tasks.request("http farewell", async move {
                     if let Ok(Some(stream)) = secured.await {
                         farewell(stream, StatusCode::SERVICE_UNAVAILABLE, &why).await;
@@ -130,21 +161,19 @@ pub(crate) async fn serve(
     }
 }
 
-/// The TLS handshake, if there has to be one. Whoever speaks in the clear then is told so in the clear.
+/// The TLS handshake, if the port has TLS and the client begins one.
 async fn secure(mut stream: TcpStream, from: SocketAddr, tls: Option<Tls>) -> Option<Stream> {
     let Some(tls) = tls else {
         return Some(Stream::Plain(stream));
     };
     let handshake = async {
-        if Tls::is_spoken(&mut stream).await? {
-            return tls.accept_http(stream).await.map(Some);
+        match Tls::is_spoken(&mut stream).await? {
+            true => tls.accept_http(stream).await,
+            false => Ok(Stream::Plain(stream)),
         }
-        let why = "this port speaks HTTPS only\n";
-        farewell(Stream::Plain(stream), StatusCode::BAD_REQUEST, why).await;
-        Ok(None)
     };
     match timeout(HANDSHAKE_TIMEOUT, handshake).await {
-        Ok(Ok(stream)) => stream,
+        Ok(Ok(stream)) => Some(stream),
         Ok(Err(error)) => {
             tracing::debug!(%from, %error, "TLS handshake failed");
             None

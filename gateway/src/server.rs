@@ -132,23 +132,24 @@ impl Gateway {
         let shared = Arc::new(Shared::new(options, first, tasks));
         let monitor = Arc::new(Monitor::new(Arc::clone(&shared)));
         let hdfs_state = Arc::new(HdfsState::new(Arc::clone(&monitor)));
-        let serve = |listener, router| {
-            connections::serve(
-                listener,
+        let serve = |listener, router, is_signed| {
+            let port = connections::Port {
                 router,
-                shared.settings().clone(),
-                Arc::clone(shared.metrics()),
-                shared.options().cluster.tls.clone(),
-                tasks.clone(),
-            )
+                tls: shared.options().cluster.tls.clone(),
+                health_checks: http::without_tls(&monitor),
+                is_local: shared.options().is_local,
+                is_signed,
+            };
+            let (settings, metrics) = (shared.settings().clone(), Arc::clone(shared.metrics()));
+            connections::serve(listener, port, settings, metrics, tasks.clone())
         };
         let serving_http = http.map(|HttpListener { listener, bound }| {
             tracing::info!(%bound, "HTTP listens");
-            serve(listener, http::start(&monitor))
+            serve(listener, http::start(&monitor), false)
         });
         let serving_s3 = s3.map(|(HttpListener { listener, bound }, secret)| {
             tracing::info!(%bound, "S3 listens");
-            serve(listener, s3::router(Arc::clone(&shared), secret))
+            serve(listener, s3::router(Arc::clone(&shared), secret), true)
         });
         let serving_hdfs =
             futures::future::join_all(hdfs.into_iter().map(|(port, listener, bound)| {
@@ -225,6 +226,8 @@ mod tests {
             leads: None,
             readiness: None,
             providers: Default::default(),
+            is_local: false,
+            certificates: None,
         };
         let listener = HttpListener::on("127.0.0.1:0").await.unwrap();
         let gateway = Gateway::start(listener, options, &tasks);

@@ -17,6 +17,7 @@
 
 #[cfg(test)]
 mod allocations;
+pub mod authority;
 pub mod backup;
 pub mod config;
 pub mod consensus;

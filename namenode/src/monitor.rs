@@ -65,9 +65,25 @@ impl Monitor {
     ) -> anyhow::Result<()> {
         let rounds = async {
             let mut outages = OutageLog::default();
+            let mut has_reported_move = false;
             loop {
                 let failed = self.ask_members(&group, &address).await?;
                 outages.record(&group.members(), &failed);
+                let members = group.members();
+                let own = members
+                    .iter()
+                    .find(|it| it.id == group.id() && it.address != address);
+                if let Some(own) =
+                    own.filter(|_| !failed.is_empty() && failed.len() + 1 == members.len())
+                    && !std::mem::replace(&mut has_reported_move, true)
+                {
+                    tracing::error!(
+                        recorded = own.address,
+                        address,
+                        "this namenode has a new address, and reaches no member at a recorded one: if all namenodes have moved, \
+                         make the old addresses work again, or run `dfs namenode recover` with one of them as the survivor"
+                    );
+                }
                 tokio::time::sleep(INTERVAL).await;
             }
         };

@@ -32,7 +32,7 @@ use crate::founding::{Founder, Membership};
 use crate::monitor::Monitor;
 use crate::recovery::UNFINISHED_NAME;
 use crate::removal::{Removal, Removed};
-use crate::service::{ClusterCell, Exports, NamenodeService, Parts};
+use crate::service::{ClusterCell, Exports, NamenodeService, Parts, Security};
 
 /// Layout of a namenode's directory.
 pub(crate) const LAYOUT: u32 = 1;
@@ -227,14 +227,20 @@ impl Namenode {
             cluster.clone(),
         )
         .with_limits(&config)
+        .with_security(Security::new(
+            &config.security.tls_settings(),
+            tls.as_ref(),
+        )?)
         .with_logins(&config, providers.clone());
         let service = Arc::new(service);
         tasks.component("subscriptions", |stop| service.clone().route_changes(stop));
         tasks.component("holders", |stop| service.clone().maintain_holders(stop));
+        tasks.component("security", |stop| service.clone().maintain_security(stop));
         let shutdown = tasks.shutdown_token();
         let options = ServerOptions {
             connections_max: cairn_daemon::open_files::connections_allowed(config.connections_max),
             tls: tls.clone(),
+            is_local: config.security.auth == cairn_protocol::config::Auth::Local,
             ..ServerOptions::default()
         };
         let member = group.clone();
@@ -336,7 +342,7 @@ fn tls(config: &NamenodeConfig) -> anyhow::Result<Option<Tls>> {
     let Some(files) = config.security.tls_settings().read_for_node()? else {
         return Ok(None);
     };
-    Ok(Some(Tls::new(&files.ca, files.own())?))
+    Ok(Some(files.tls()?))
 }
 
 async fn open_directory(

@@ -2,6 +2,7 @@
 //! `[security]` and `[tracing]`. Errors name the file, the line, the key and what is allowed.
 
 pub mod address;
+mod machine;
 pub mod path;
 mod security;
 pub mod text;
@@ -12,7 +13,10 @@ use std::path::{Path, PathBuf};
 
 use serde::de::DeserializeOwned;
 
-pub use security::{Auth, BadSecurity, SecurityFiles, SecuritySettings, may_hold_secret};
+pub use machine::{MachineDirectory, MachineState, NamenodeStep};
+pub use security::{
+    Auth, BadSecurity, SecurityFiles, SecuritySettings, may_hold_secret, read_identity,
+};
 pub use tracing::{BadTracing, Collector, TracingSettings};
 
 /// Why a config was refused.

@@ -13,6 +13,8 @@ pub mod file_time;
 pub mod frame;
 pub mod ids;
 pub mod inode_handle;
+#[doc(hidden)]
+pub mod join_token;
 mod layout;
 pub mod level;
 pub mod limits;

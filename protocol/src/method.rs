@@ -217,6 +217,16 @@ methods! {
     EncryptionStatus = 480;
     /// `RequireEncryptionRequest` → nothing.
     RequireEncryption = 481;
+    /// `JoinRequest` → `Enrolment`. Needs no other credential.
+    Join = 700;
+    /// A machine's certificate in PEM form → `Enrolment`. Needs no credential. Any member answers.
+    RenewCertificate = 701;
+    /// `SecurityRequest` → `SecurityReply`.
+    ChangeSecurity = 702;
+    /// `ListMachinesRequest` → `ListMachinesReply`.
+    ListMachines = 703;
+    /// `IssueTokenRequest` → the console's URL, with a code that signs the user in once.
+    IssueConsoleLink = 704;
 
     // Namenode to namenode. Number 93 is reserved.
     /// Identity and health of a namenode.

@@ -3,10 +3,14 @@
 //! Nagle's algorithm is off on every connection: frames that belong together are already gathered into one write.
 //! A [`Stream`] is such a connection in the clear or under TLS; [`Tls`] is what a process shows and whom it trusts.
 
+mod enrolment;
 #[cfg(cairn_sim)]
 pub mod firewall;
+#[cfg(not(cairn_sim))]
+mod local_user;
 #[doc(hidden)]
 pub mod lookup_gate;
+mod openness;
 #[cfg(not(cairn_sim))]
 mod race;
 #[cfg(not(cairn_sim))]
@@ -32,6 +36,9 @@ pub use turmoil::net::{
     tcp::{OwnedReadHalf, OwnedWriteHalf},
 };
 
+#[cfg(not(cairn_sim))]
+pub use local_user::other_local_user;
+pub use openness::Openness;
 #[cfg(not(cairn_sim))]
 pub use reservation::PortReservation;
 #[cfg(not(cairn_sim))]
@@ -85,4 +92,10 @@ pub async fn accept(listener: &TcpListener) -> io::Result<(TcpStream, SocketAddr
     // A connection that is already gone again cannot be configured; its first read will say so.
     let _ = configure(&stream);
     Ok((stream, canonical(address)))
+}
+
+/// The simulator has no users.
+#[cfg(cairn_sim)]
+pub fn other_local_user(_: &TcpStream) -> Result<Option<u32>, crate::Failure> {
+    Ok(None)
 }

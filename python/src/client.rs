@@ -142,7 +142,10 @@ impl Client {
         call(
             py,
             &source,
-            self.fs.get()?.copy_file(&*source, &*target, options),
+            self.fs
+                .get()?
+                .keeping_access()
+                .copy_file(&*source, &*target, options),
         )
         .map(drop)
     }
@@ -193,7 +196,9 @@ impl Client {
             parents,
             ..WriteOptions::default()
         };
-        let file = call(py, &path, async { fs.create_writer(&*path, options) })?;
+        let file = call(py, &path, async {
+            fs.keeping_access().create_writer(&*path, options)
+        })?;
         Ok(Writer::new(path, file, fs.clone(), 0))
     }
 

@@ -2,7 +2,7 @@
 
 use std::fs::{self, OpenOptions};
 use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -123,7 +123,11 @@ pub fn write_key(path: &Path, text: &(impl AsRef<[u8]> + ?Sized)) -> anyhow::Res
 }
 
 /// Replaces the file as a whole: a process that reads it anew sees the old or the new one.
-fn write(path: &Path, text: &(impl AsRef<[u8]> + ?Sized), mode: u32) -> anyhow::Result<()> {
+pub(crate) fn write(
+    path: &Path,
+    text: &(impl AsRef<[u8]> + ?Sized),
+    mode: u32,
+) -> anyhow::Result<()> {
     // A name that is nobody's: `ada.new` beside `ada.token` could be.
     let mut temporary = path.as_os_str().to_owned();
     temporary.push(format!(".{:016x}.new", rand::random::<u64>()));
@@ -134,6 +138,8 @@ fn write(path: &Path, text: &(impl AsRef<[u8]> + ?Sized), mode: u32) -> anyhow::
         .mode(mode)
         .open(&temporary)
         .and_then(|mut file| {
+            // The umask must not hide a CA's certificate from the users.
+            file.set_permissions(fs::Permissions::from_mode(mode))?;
             file.write_all(text.as_ref())?;
             file.sync_all()
         })

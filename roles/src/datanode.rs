@@ -14,7 +14,8 @@ use clap::Args;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
-use super::{cluster_of_gateway, expiry, listen_for_http, security, serve, traces};
+use super::security::Certificates;
+use super::{cluster_of_gateway, expiry, exposure, listen_for_http, serve, traces};
 use crate::Usage;
 
 /// How to run a datanode.
@@ -65,6 +66,9 @@ impl DatanodeRole {
             }
             None => DatanodeConfig::default(),
         };
+        if let Some(machine) = settings.security.machine() {
+            settings.namenodes = machine.state()?.namenodes;
+        }
         if !self.namenodes.is_empty() {
             settings.namenodes.clone_from(&self.namenodes);
         }
@@ -104,6 +108,8 @@ pub async fn run(role: DatanodeRole) -> anyhow::Result<()> {
     let settings = role.settings()?;
     if role.check {
         settings.preflight()?;
+        check_exposure(&settings)?;
+        Certificates::new(settings.security.clone(), &settings.gateway).check()?;
         writeln!(std::io::stdout(), "the settings are valid")?;
         return Ok(());
     }
@@ -117,12 +123,22 @@ pub async fn run(role: DatanodeRole) -> anyhow::Result<()> {
     .await
 }
 
+fn check_exposure(settings: &DatanodeConfig) -> anyhow::Result<()> {
+    exposure::check(
+        &settings.security,
+        &settings.gateway,
+        &settings.listen,
+        &settings.volumes,
+    )
+}
+
 /// Starts a datanode and its gateway in `tasks`. `is_alone`: the process has no other node.
 pub(crate) async fn start(
     mut settings: DatanodeConfig,
     is_alone: bool,
     tasks: &Tasks,
 ) -> anyhow::Result<Datanode> {
+    check_exposure(&settings)?;
     let instance = match settings.advertise.as_str() {
         "" => &settings.listen,
         advertise => advertise,
@@ -143,7 +159,8 @@ pub(crate) async fn start(
     let advertised = [&settings.advertise, &settings.http_advertise];
     let advertised = advertised.into_iter().filter(|name| !name.is_empty());
     gateway.hosts.extend(advertised.cloned());
-    let security = settings.security.clone();
+    let (security, volumes) = (settings.security.clone(), settings.volumes.clone());
+    let is_local = security.auth == config::Auth::Local;
     let rng = StdRng::seed_from_u64(rand::random());
     let datanode = Datanode::start(settings, Arc::new(RealDisk), tasks, rng).await?;
     if is_alone {
@@ -152,7 +169,8 @@ pub(crate) async fn start(
     traces::show_in(datanode.metrics());
     if let Some(tls) = datanode.tls() {
         let expiry = expiry::ExpiryReport::new(datanode.metrics(), datanode.certificates());
-        security::keep_fresh(tls.clone(), security, expiry, tasks);
+        Certificates::new(security, &gateway).keep_fresh(tls.clone(), expiry, tasks)?;
+        exposure::mark_when_closed(tls, volumes, tasks);
     }
     gateway.hdfs_data_advertise = gateway.hdfs_addresses(datanode.address()).data;
     let mut cluster = cluster_of_gateway(namenodes, datanode.tls());
@@ -164,6 +182,8 @@ pub(crate) async fn start(
         cluster,
         metrics: datanode.metrics().clone(),
         settings: gateway,
+        is_local,
+        certificates: Some(datanode.certificates().subscribe()),
         leads: None,
         readiness: Some(Arc::new(move || {
             Box::pin(std::future::ready(probed.check_ready()))

@@ -3,8 +3,10 @@
 pub mod authority;
 pub mod datanode;
 mod expiry;
+mod exposure;
 mod hdfs_ports;
 mod layout;
+pub mod machine;
 pub mod namenode;
 mod processes;
 mod s3_ports;

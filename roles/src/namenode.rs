@@ -12,7 +12,8 @@ use cairn_namenode::{Doors, Namenode};
 use cairn_protocol::config;
 use clap::Args;
 
-use super::{cluster_of_gateway, expiry, listen_for_http, security, serve, traces};
+use super::security::Certificates;
+use super::{cluster_of_gateway, expiry, exposure, listen_for_http, serve, traces};
 use crate::Usage;
 
 /// How to run a namenode.
@@ -86,6 +87,8 @@ pub async fn run(role: NamenodeRole) -> anyhow::Result<()> {
     let settings = role.settings()?;
     if role.check {
         settings.preflight()?;
+        check_exposure(&settings)?;
+        Certificates::new(settings.security.tls_settings(), &settings.gateway).check()?;
         let providers = settings
             .security
             .providers(&cairn_namenode::advertised(&settings, None)?)?;
@@ -114,12 +117,21 @@ pub async fn run(role: NamenodeRole) -> anyhow::Result<()> {
     .await
 }
 
+fn check_exposure(settings: &NamenodeConfig) -> anyhow::Result<()> {
+    let (security, directories) = (
+        settings.security.tls_settings(),
+        [settings.directory.clone()],
+    );
+    exposure::check(&security, &settings.gateway, &settings.listen, &directories)
+}
+
 /// Starts a namenode and its gateway in `tasks`. `is_alone`: the process has no other node.
 pub(crate) async fn start(
     mut settings: NamenodeConfig,
     is_alone: bool,
     tasks: &Tasks,
 ) -> anyhow::Result<Namenode> {
+    check_exposure(&settings)?;
     let instance = settings.advertise.as_ref().unwrap_or(&settings.listen);
     let origin = traces::Origin {
         service: "cairn-namenode",
@@ -141,9 +153,11 @@ pub(crate) async fn start(
         cairn_protocol::rpc::set_own_address(namenode.address());
     }
     traces::show_in(namenode.metrics());
+    let is_local = security.auth == config::Auth::Local;
     if let Some(tls) = namenode.tls() {
         let expiry = expiry::ExpiryReport::new(namenode.metrics(), namenode.certificates());
-        security::keep_fresh(tls.clone(), security, expiry, tasks);
+        Certificates::new(security, &gateway).keep_fresh(tls.clone(), expiry, tasks)?;
+        exposure::mark_when_closed(tls, vec![directory], tasks);
     }
     gateway.hdfs_data_advertise = gateway.hdfs_addresses(namenode.address()).data;
     let namenodes = vec![namenode.address().to_owned()];
@@ -153,6 +167,8 @@ pub(crate) async fn start(
         cluster: cluster_of_gateway(namenodes, namenode.tls()),
         metrics: namenode.metrics().clone(),
         settings: gateway,
+        is_local,
+        certificates: Some(namenode.certificates().subscribe()),
         providers: Arc::clone(namenode.providers()),
         leads: Some(Arc::new(move || leadership.borrow().ready)),
         readiness: Some(Arc::new(move || {

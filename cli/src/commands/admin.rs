@@ -5,13 +5,16 @@ mod ca;
 mod compact;
 mod encryption;
 mod holds;
+mod machines;
 mod retire_name;
+mod secure;
 mod settings;
 
 use std::io::Write;
 
 use anyhow::Context;
 use cairn_protocol::level;
+use cairn_protocol::messages::security::SecurityAction;
 use clap::{Args, Subcommand};
 
 use super::with_session;
@@ -27,10 +30,10 @@ pub(crate) struct Admin {
 
 #[derive(Debug, Subcommand)]
 enum AdminCommand {
-    /// Manage the cluster's certificate authority (CA).
+    /// Manage a certificate authority (CA) outside the cluster.
     ///
-    /// Its certificates authenticate nodes and operators when the cluster runs with
-    /// `auth = "tokens"`. These commands work on local files and do not need a running cluster.
+    /// Its certificates authenticate nodes and operators of a cluster that runs with
+    /// `auth = "tokens"` and was not created by `dfs setup`. These commands work on local files and do not need a running cluster.
     Ca {
         #[command(subcommand)]
         command: ca::CaCommand,
@@ -58,6 +61,15 @@ enum OnlineCommand {
     #[command(subcommand)]
     Encryption(encryption::EncryptionCommand),
     RetireName(retire_name::RetireName),
+    Secure(secure::Secure),
+    JoinToken(machines::JoinToken),
+    #[command(subcommand)]
+    Machine(machines::MachineCommand),
+    /// Replace the CA that `dfs setup` has created. The cluster keeps serving.
+    ///
+    /// Machines get certificates of the new CA within five minutes. The old CA is trusted for one more
+    /// lifetime of a certificate, and its join tokens end at once.
+    RotateCa,
     /// Make a recovered cluster writable, and let it delete the data that no file uses.
     ///
     /// First start every datanode with --adopt, and run `dfs fsck`.
@@ -92,6 +104,15 @@ impl OnlineCommand {
             Self::Holds(holds) => return holds.run(session).await,
             Self::Binding(command) => return command.run(session).await,
             Self::Encryption(command) => return command.run(session).await,
+            Self::Secure(secure) => return secure.run(session).await,
+            Self::Machine(command) => return command.run(session).await,
+            Self::JoinToken(token) => token.run(fs).await?,
+            Self::RotateCa => {
+                let generation = fs.list_machines(u64::MAX).await?.generation;
+                fs.change_security(SecurityAction::RotateAuthority(generation))
+                    .await?;
+                "the cluster has a new CA".to_owned()
+            }
             Self::RetireName(retire) => retire.run(fs).await?,
             Self::Upgrade => {
                 let raised = fs.raise_level(level::SUPPORTED).await;

@@ -10,6 +10,7 @@ pub(crate) mod chown;
 pub(crate) mod client;
 pub(crate) mod completions;
 pub(crate) mod concat;
+pub(crate) mod console;
 pub(crate) mod count;
 pub(crate) mod cp;
 pub(crate) mod csi;

@@ -263,7 +263,9 @@ impl Mount {
             self.succession.takeover && is_mount(&config.mountpoint),
             std::sync::atomic::Ordering::Relaxed,
         );
+        let mut uses_agent = false;
         let fs = cluster::connect(&global, "dfs mount", |config| {
+            uses_agent = config.agent.is_some() && config.token.is_none();
             if let Some(bytes) = options.read_ahead_bytes_max {
                 config.read_ahead_bytes_max = bytes;
             }
@@ -275,6 +277,11 @@ impl Mount {
             Ok(fs) => fs?,
             Err(ending) => return Ok(ending),
         };
+        anyhow::ensure!(
+            !(uses_agent && fs.asker().uid == 0 && fs.who_am_i().await?.0.uid != 0),
+            "root is not the cluster's superuser on this machine, so its mount cannot serve other users: \
+             run `sudo dfs join` again with --superuser, or let each user mount the cluster"
+        );
         if let Some(directory) = &options.cache_dir {
             disk_cache::attach(&fs, directory, options.cache_disk_bytes, &config.mountpoint)
                 .await

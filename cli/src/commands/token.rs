@@ -266,7 +266,7 @@ async fn bearer_named(session: &Session, name: &str) -> anyhow::Result<Caller> {
     Ok(added)
 }
 
-async fn user_name(session: &Session, uid: u32) -> anyhow::Result<String> {
+pub(super) async fn user_name(session: &Session, uid: u32) -> anyhow::Result<String> {
     let users = session.accounts.describe(&session.fs, &[uid], &[]).await?;
     Ok(users.user_name(uid))
 }

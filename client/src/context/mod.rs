@@ -77,11 +77,14 @@ pub(crate) struct Core {
     pub(crate) background: Background,
     /// One permit for each lock request that waits at the namenode.
     pub(crate) lock_waits: Semaphore,
+    /// Ends with the last user of the connection, and not when closing begins.
+    _token_renewal: JoinSet<()>,
 }
 
 impl Context {
     pub(crate) async fn connect(config: ClusterConfig) -> Result<Self> {
-        let config = config.clamped();
+        let mut config = config.clamped();
+        let token_renewal = Box::pin(crate::agent::authenticate(&mut config)).await?;
         let namenode = Arc::new(Namenode::new(&config)?);
         let patience = config.timeouts.patience;
         let refreshed = namenode.refresh(patience).await;
@@ -109,6 +112,7 @@ impl Context {
             dirty_files: TaskTracker::new(),
             background: Background::new(&tasks),
             lock_waits: Semaphore::new(LOCK_WAITS_MAX),
+            _token_renewal: token_renewal,
             namenode,
             sessions,
             config,

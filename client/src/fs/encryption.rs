@@ -17,7 +17,12 @@ impl Internal<'_> {
         self.0.core().namenode.requires_encryption()
     }
 
-    /// The same, but asks a namenode if the last answer is older than `age`.
+    /// Whether a volume that has lost its encryption may still hold data, as last heard.
+    pub fn has_plain_volume(self) -> bool {
+        self.0.core().namenode.has_plain_volume()
+    }
+
+    /// Like [`Self::requires_encryption`], but asks a namenode if the last answer is older than `age`.
     pub async fn requires_encryption_within(self, age: Duration) -> Result<bool> {
         let namenode = &self.0.core().namenode;
         if !namenode.has_info_within(age) {

@@ -41,6 +41,15 @@ impl FileSystem {
         fs
     }
 
+    /// The same file system, in which a new file that replaces another gets that file's mode and
+    /// ACL, and its owner and group as far as the caller may assign them. No user gains access.
+    /// Needs feature level 17, and has no effect below it.
+    pub fn keeping_access(&self) -> Self {
+        let mut fs = self.clone();
+        fs.context.mutation_options().keeps_access = true;
+        fs
+    }
+
     /// The same file system, whose `truncate` and `concat` fail with `WouldBlock` on a leased file
     /// instead of ending the lease.
     pub fn respecting_leases(&self) -> Self {

@@ -7,6 +7,9 @@ use cairn_protocol::messages::login::{
     BlockKey, BlockKeys, DelegationTokenRequest, LoginGrant, LoginMethods, LoginRequest,
     RevokeUserRequest, RotateTokenKeyRequest,
 };
+use cairn_protocol::messages::security::{
+    ListMachinesReply, ListMachinesRequest, SecurityAction, SecurityReply, SecurityRequest,
+};
 use cairn_protocol::user_token::UserToken;
 use prost::Message;
 
@@ -94,6 +97,30 @@ impl FileSystem {
     #[doc(hidden)]
     pub async fn login(&self, request: &LoginRequest) -> Result<LoginGrant> {
         self.ask(Method::Login, request).await
+    }
+
+    /// Returns the join token, if the action issues one.
+    #[doc(hidden)]
+    pub async fn change_security(&self, action: SecurityAction) -> Result<String> {
+        let request = SecurityRequest {
+            caller: self.asker(),
+            action: Some(action),
+        };
+        let reply: SecurityReply = self.ask(Method::ChangeSecurity, &request).await?;
+        Ok(reply.join_token)
+    }
+
+    #[doc(hidden)]
+    pub async fn list_machines(&self, start: u64) -> Result<ListMachinesReply> {
+        let caller = self.asker();
+        self.ask(Method::ListMachines, &ListMachinesRequest { caller, start })
+            .await
+    }
+
+    #[doc(hidden)]
+    pub async fn issue_console_link(&self, wish: TokenWish) -> Result<String> {
+        self.ask(Method::IssueConsoleLink, &self.token_request(wish))
+            .await
     }
 
     #[doc(hidden)]

@@ -94,6 +94,7 @@ codes! {
     CertificateExpiring "certificate-expiring" Warning,
     TimeAhead "time-ahead" Warning,
     FilesShortened "files-shortened" Notice,
+    ClusterOpen "cluster-open" Notice,
 }
 
 impl FindingCode {

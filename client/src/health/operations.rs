@@ -4,6 +4,7 @@ use cairn_protocol::messages::admin::StatusReply;
 use cairn_protocol::messages::background::BackgroundStatus;
 use cairn_protocol::messages::clients::StalledClient;
 use cairn_protocol::messages::common::CertificateExpiry;
+use cairn_protocol::messages::security::OpenStatus;
 
 use super::wording::{counted, list};
 use super::{Code, Finding};
@@ -15,6 +16,7 @@ pub(super) fn findings(status: &StatusReply, background: &BackgroundStatus) -> V
         out_of_date(status).or_else(|| in_recovery(status)),
         certificates(status),
         time_is_ahead(status),
+        status.open.as_ref().and_then(is_open),
     ];
 
     let text = "Deletion, repair and balancing are paused.";
@@ -108,7 +110,29 @@ fn certificates(status: &StatusReply) -> Option<Finding> {
         }
         _ => return None,
     };
-    Finding::new(code, 1, &text, "Renew the certificate.")
+    Finding::new(
+        code,
+        1,
+        &text,
+        "Renew the certificate, or check the agent of that machine.",
+    )
+}
+
+fn is_open(open: &OpenStatus) -> Option<Finding> {
+    let text = "The cluster is open: anyone who reaches it can act as the superuser.";
+    let peers = list(open.plain_peers.iter().cloned(), ", ");
+    let advice = match (open.is_being_secured, open.plain_peer_count) {
+        (false, _) => "Run sudo dfs admin secure on a namenode's machine.".to_owned(),
+        (true, 0) => {
+            "No peer has lately connected without TLS, so run sudo dfs admin secure --finish."
+                .to_owned()
+        }
+        (true, count) => format!(
+            "Run sudo dfs join on the machines of the {} without TLS: {peers}.",
+            counted(count, "peer", "peers")
+        ),
+    };
+    Finding::new(Code::ClusterOpen, 1, text, &advice)
 }
 
 /// Explains why new files have dates in the future.

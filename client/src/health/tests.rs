@@ -278,6 +278,10 @@ impl Cluster {
                 status.time_ahead_ms = 3 * 3_600_000;
                 "The cluster's time is 3 hours ahead"
             }
+            Code::ClusterOpen => {
+                status.open = Some(Default::default());
+                "The cluster is open"
+            }
             Code::FilesShortened => {
                 background.shortened_count = 1;
                 "shortened 1 file"

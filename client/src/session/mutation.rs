@@ -61,6 +61,8 @@ pub(crate) struct MutationOptions {
     pub(crate) request_key: Vec<u8>,
     /// New inodes get the group of their directory.
     pub(crate) inherits_group: bool,
+    /// A new file that replaces another gets that file's permissions.
+    pub(crate) keeps_access: bool,
     /// Deleted and replaced names do not go to the trash.
     pub(crate) skips_trash: bool,
     /// The origin of its deletions, or of those of each step; empty for a plain deletion.
@@ -239,6 +241,7 @@ impl Sessions {
                 handles: handles.clone(),
                 request_key: options.request_key.clone(),
                 inherits_group: options.inherits_group,
+                keeps_access: options.keeps_access,
                 skips_trash: options.skips_trash,
                 origins: options.origins.clone(),
                 respects_leases: options.respects_leases,

@@ -52,6 +52,10 @@ pub struct GatewaySettings {
     /// The URL under which clients reach the HTTP port through a proxy. With it, the gateway relays
     /// file data instead of redirecting to datanodes. Default empty.
     pub public_url: String,
+    /// With tokens: the certificate chain that the HTTP and S3 ports show instead of the node's. Default empty.
+    pub certificate: String,
+    /// The key of that certificate. Default empty.
+    pub key: String,
     /// Addresses and networks of the proxies whose `X-Forwarded-For` names the client. Default none.
     pub trusted_proxies: Vec<String>,
     /// A connection is closed that waits this long for a request. A body may rest for 10 minutes, or for as long as this if that is
@@ -76,7 +80,7 @@ pub struct GatewaySettings {
     pub hdfs_data_advertise: String,
     /// The smallest block size that a Hadoop client may give a file; 0 for any. Default 1 MiB.
     pub hdfs_block_size_min: ByteSize,
-    /// With tokens: the protections that Hadoop clients may choose. Default none, which forbids the HDFS ports.
+    /// With tokens: the protections that Hadoop clients may choose. Default none, which means `privacy`.
     pub hdfs_protection: Vec<super::HdfsProtection>,
     /// `host:port` to listen on for S3. Default empty: closed.
     pub s3: String,
@@ -102,6 +106,8 @@ impl Default for GatewaySettings {
             register_users: true,
             hosts: Vec::new(),
             public_url: String::new(),
+            certificate: String::new(),
+            key: String::new(),
             trusted_proxies: Vec::new(),
             connections_max: 4096,
             connections_per_address_max: 512,

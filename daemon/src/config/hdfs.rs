@@ -53,6 +53,14 @@ impl GatewaySettings {
         }
     }
 
+    /// The protections that Hadoop clients may choose on a cluster with tokens.
+    pub fn hdfs_protections(&self) -> &[super::HdfsProtection] {
+        match &self.hdfs_protection[..] {
+            [] => &[super::HdfsProtection::Privacy],
+            chosen => chosen,
+        }
+    }
+
     /// Refuses HDFS ports that are malformed, or that would bypass authentication.
     pub fn check_hdfs(&self, uses_tokens: bool) -> Result<(), BadGatewaySetting> {
         if let Some(protection) = self.hdfs_protection.first().filter(|_| !uses_tokens) {
@@ -75,8 +83,6 @@ impl GatewaySettings {
                     .is_none_or(|(_, port)| port.parse::<u16>().is_err())
             {
                 "host:port"
-            } else if uses_tokens && self.hdfs_protection.is_empty() {
-                "empty with `security.auth = \"tokens\"` until `gateway.hdfs_protection` is chosen, because hdfs:// has no TLS"
             } else if !uses_tokens && self.auth != GatewayAuth::Simple {
                 "empty unless `gateway.auth` is \"simple\", because hdfs:// trusts the user's name"
             } else if self.hdfs_data.is_empty() {
@@ -130,13 +136,8 @@ mod tests {
                 .rule
                 .contains("gateway.auth")
         );
-        assert!(
-            open()
-                .check_hdfs(true)
-                .unwrap_err()
-                .rule
-                .contains("hdfs_protection")
-        );
+        open().check_hdfs(true).unwrap();
+        assert_eq!(open().hdfs_protections(), [super::HdfsProtection::Privacy]);
         let protected = GatewaySettings {
             hdfs_protection: vec![super::HdfsProtection::Privacy],
             ..closed

@@ -66,6 +66,30 @@ impl NameService {
             .await
     }
 
+    /// The name and the ids of the account with this uid.
+    pub async fn account(&self, uid: u32) -> Lookup<(String, UserIds)> {
+        let Some((name, _)) = self.user_by_id(uid).await? else {
+            return Ok(None);
+        };
+        let ids = self.user(&name).await?.filter(|it| it.uid == uid);
+        Ok(ids.map(|it| (name, it)))
+    }
+
+    /// The ids of a uid that has no account: its group has the same number. That fails if the number
+    /// is another group's, whose files the user would get by coincidence.
+    pub async fn without_account(
+        &self,
+        uid: u32,
+    ) -> Result<Result<UserIds, String>, NameServiceError> {
+        Ok(match self.group_by_id(uid).await? {
+            None => Ok(UserIds::private(uid)),
+            Some(group) => Err(format!(
+                "uid {uid} has no account, and its number is that of the unrelated group `{group}`: \
+                 create an account for it, or use another uid"
+            )),
+        })
+    }
+
     /// The gid of the group with this name.
     pub async fn group(&self, name: &str) -> Lookup<u32> {
         if name.len() > NAME_BYTES_MAX {

@@ -69,6 +69,7 @@ async fn clone_file(asker: &mut Asker, wish: &Clone) -> Answer<Cloned> {
     };
     let copy = asker
         .fs
+        .keeping_access()
         .copy_file(&wish.source, &wish.target, options)
         .await?;
     Ok(Cloned {

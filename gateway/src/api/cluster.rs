@@ -26,7 +26,11 @@ pub(super) async fn status(onlooker: Onlooker) -> Answer<Response> {
     Ok(fresh(
         Status::new(&status, background.as_ref())
             .with_space(stored)
-            .with_mirrors(&mirrors),
+            .with_mirrors(if onlooker.shared.may_claim(0) {
+                &mirrors
+            } else {
+                &[]
+            }),
     ))
 }
 

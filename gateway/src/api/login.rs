@@ -48,6 +48,8 @@ struct SignInIssuer {
 pub(super) struct LoginBody {
     jwt: Option<String>,
     code: Option<AuthorizationCode>,
+    /// The code in a link of `dfs console`.
+    link_code: Option<String>,
 }
 
 /// The result of an OIDC code flow with PKCE.
@@ -107,6 +109,9 @@ pub(super) async fn login(
         return Err(refused("logins require auth = \"tokens\" in [security]"));
     }
     let credential = match (body.jwt, body.code, negotiated) {
+        (None, None, _) if let Some(code) = body.link_code.filter(|it| it.len() <= 64) => {
+            Credential::ConsoleCode(code)
+        }
         (Some(jwt), None, _) if jwt.len() <= cairn_identity::CREDENTIAL_BYTES_MAX => {
             Credential::Jwt(jwt)
         }

@@ -21,6 +21,7 @@ pub(crate) mod changes;
 mod clients;
 mod clone;
 mod cluster;
+mod deletion;
 mod files;
 pub(crate) mod locks;
 mod login;
@@ -107,6 +108,7 @@ fn described() -> OpenApiRouter<Arc<ApiState>> {
         .routes(routes!(login::methods, login::login))
         .routes(routes!(files::list))
         .routes(routes!(files::details))
+        .routes(routes!(deletion::deletion))
         .routes(routes!(usage::usage))
         .routes(routes!(records::append))
         .routes(routes!(clone::clone))

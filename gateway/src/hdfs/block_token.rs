@@ -161,9 +161,9 @@ async fn open_unsealed(state: &HdfsState, header: &BaseHeader, token: &Token) ->
         .filter(|grant| !grant.user.is_empty())
         .ok_or_else(foreign)?;
     let caller = match grant.ids {
-        Some(_) => grant.caller(),
-        // The user had no id yet, or the namenode is of version 0.2.0.
-        None => auth::named(state, grant.user.clone()).await?.caller,
+        Some(_) if state.may_claim(0) => grant.caller(),
+        // The user had no id yet, or could have forged the ids.
+        _ => auth::named(state, grant.user.clone()).await?.caller,
     };
     let user = User::new(state, grant.user.clone(), caller).await?;
     let block = Block::decode(&user.fs, &header.block)?;

@@ -54,6 +54,20 @@ pub(crate) async fn serve(listener: TcpListener, port: Port, shared: Arc<HdfsSta
                 continue;
             }
         };
+        let local_user = shared
+            .options()
+            .is_local
+            .then(|| net::other_local_user(&stream));
+        let local_user = match local_user.unwrap_or(Ok(None)) {
+            Ok(user) => user,
+            Err(failure) => {
+                if Instant::now() >= next_warning {
+                    next_warning = Instant::now() + WARNING_INTERVAL;
+                    tracing::warn!(%from, why = failure.message, "HDFS connection refused");
+                }
+                continue;
+            }
+        };
         let (own, stop) = (Arc::clone(&shared), stop.clone());
         let serving = async move {
             let served = match port {
@@ -73,7 +87,7 @@ pub(crate) async fn serve(listener: TcpListener, port: Port, shared: Arc<HdfsSta
             drop(place);
             Ok::<(), GatewayError>(())
         };
-        let serving = connection_user::scope(by_user.clone(), serving);
+        let serving = connection_user::scope(by_user.clone(), local_user, serving);
         shared.tasks().request("hdfs connection", serving);
     }
 }

@@ -63,7 +63,7 @@ impl HdfsState {
         self.wants_tokens()
             && self
                 .settings()
-                .hdfs_protection
+                .hdfs_protections()
                 .iter()
                 .all(|it| *it == HdfsProtection::Privacy)
     }

@@ -46,9 +46,7 @@ pub(crate) fn start(monitor: &Arc<Monitor>) -> Router {
         .merge(console::router())
         .merge(api::router().with_state(ApiState::start(Arc::clone(monitor))))
         .route("/metrics", get(metrics))
-        .route("/healthz", get(|| async { "alive\n" }))
-        .route("/readyz", get(ready))
-        .route("/readyz/node", get(node_ready))
+        .merge(health_checks())
         .route("/jmx", get(beans))
         .route("/fsck", get(fsck::refuse))
         .merge(webhdfs::router(Arc::clone(monitor)))
@@ -74,6 +72,38 @@ pub(crate) fn start(monitor: &Arc<Monitor>) -> Router {
     router.with_state(Arc::clone(monitor))
 }
 
+/// HAProxy sends OPTIONS unless it is told otherwise.
+fn health_checks() -> Router<Arc<Monitor>> {
+    let alive = || async { "alive\n" };
+    Router::new()
+        .route("/healthz", get(alive).options(alive))
+        .route("/readyz", get(ready).options(ready))
+        .route("/readyz/node", get(node_ready).options(node_ready))
+}
+
+/// What a port with TLS serves without it. Load balancers and scripts often lack the cluster's CA.
+pub(crate) fn without_tls(monitor: &Arc<Monitor>) -> Router {
+    let refusal = async || {
+        let close = [(header::CONNECTION, "close")];
+        (
+            StatusCode::BAD_REQUEST,
+            close,
+            "this port speaks HTTPS only\n",
+        )
+    };
+    health_checks()
+        .fallback(refusal)
+        .with_state(Arc::clone(monitor))
+}
+
+/// The reply to a health check while a certificate of the node has expired.
+fn expired(monitor: &Monitor) -> Option<Response> {
+    let expiry = (*monitor.options().certificates.as_ref()?.borrow())?;
+    let text = "the certificate of this node or of its CA has expired\n";
+    (expiry.earliest_ms() <= monitor.now_ms())
+        .then(|| (StatusCode::SERVICE_UNAVAILABLE, text).into_response())
+}
+
 /// Where nothing is. Whoever leaves out a version hears where it belongs.
 async fn nowhere(uri: Uri) -> (StatusCode, String) {
     let path = uri.path();
@@ -85,14 +115,18 @@ async fn nowhere(uri: Uri) -> (StatusCode, String) {
 }
 
 async fn metrics(State(shared): State<Arc<Monitor>>) -> Response {
-    (
-        [(header::CONTENT_TYPE, METRICS_CONTENT_TYPE)],
-        shared.metrics().render(),
-    )
-        .into_response()
+    let mut text = shared.metrics().render();
+    if !shared.may_claim(0) {
+        let lines = text.split_inclusive('\n');
+        text = lines.filter(|it| !it.contains("{path=")).collect();
+    }
+    ([(header::CONTENT_TYPE, METRICS_CONTENT_TYPE)], text).into_response()
 }
 
 async fn ready(State(shared): State<Arc<Monitor>>) -> Response {
+    if let Some(refusal) = expired(&shared) {
+        return refusal;
+    }
     let asked = timeout(READY_WITHIN, async {
         shared.fs().await?.stat(InodeId::ROOT).await
     });
@@ -109,6 +143,9 @@ async fn ready(State(shared): State<Arc<Monitor>>) -> Response {
 }
 
 async fn node_ready(State(monitor): State<Arc<Monitor>>) -> Response {
+    if let Some(refusal) = expired(&monitor) {
+        return refusal;
+    }
     let Some(readiness) = &monitor.options().readiness else {
         return (StatusCode::NOT_FOUND, "this process has no node\n").into_response();
     };

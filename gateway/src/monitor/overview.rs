@@ -147,7 +147,11 @@ pub(crate) async fn of(shared: &Monitor, who: Option<&Who>) -> Overview {
         status: view.status.as_deref().map(|status| {
             Status::new(status, view.background.as_ref())
                 .with_space(view.stored)
-                .with_mirrors(&view.mirrors)
+                .with_mirrors(if shared.may_claim(0) {
+                    &view.mirrors
+                } else {
+                    &[]
+                })
         }),
         space,
         traffic: view.traffic.clone(),

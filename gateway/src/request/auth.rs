@@ -175,6 +175,12 @@ pub(crate) async fn authenticate(
 
 pub(crate) async fn named(shared: &Shared, name: String) -> Result<Who, Rejection> {
     match caller_named(shared, &name).await {
+        Ok(caller) if caller.uid != NOBODY && !shared.may_claim(caller.uid) => {
+            Err(Rejection::unauthenticated(format!(
+                "Authentication failed: you are not `{}`, and only root and the user who runs this cluster may use another name",
+                name.escape_debug()
+            )))
+        }
         Ok(caller) => Ok(Who {
             name,
             caller,

@@ -12,6 +12,7 @@ use cairn_daemon::config::GatewaySettings;
 use cairn_daemon::telemetry::Metrics as Registry;
 use cairn_daemon::{Clock, Tasks};
 use cairn_identity::Providers;
+use cairn_protocol::messages::common::CertificateExpiry;
 use cairn_protocol::messages::login::{Credential, LoginGrant, LoginRequest, Vouched};
 use futures::future::BoxFuture;
 use tokio::sync::OnceCell;
@@ -56,6 +57,10 @@ pub struct GatewayOptions {
     pub readiness: Option<Readiness>,
     /// The sources of logins; empty in a datanode.
     pub providers: Arc<Providers>,
+    /// Serve only this machine, and let each of its users act only under their own name.
+    pub is_local: bool,
+    /// When the node's certificates expire; `None` for a gateway without a node.
+    pub certificates: Option<tokio::sync::watch::Receiver<Option<CertificateExpiry>>>,
 }
 
 /// What requests share.
@@ -210,6 +215,11 @@ impl Shared {
 
     pub(crate) fn tokens(&self) -> &Tokens {
         &self.tokens
+    }
+
+    /// Whether the current connection may claim this uid on a cluster without tokens.
+    pub(crate) fn may_claim(&self, uid: u32) -> bool {
+        !self.options.is_local || connection_user::may_act_as(uid)
     }
 
     /// Nobody is believed without a token.

@@ -1,6 +1,7 @@
-//! S3's ACLs. Every bucket and object has the default one, which names only its owner. Modes and
-//! POSIX ACLs decide about access, as a policy would on Amazon.
+//! S3's ACLs. Every bucket and object shows the default one, which names only its owner. Modes and
+//! POSIX ACLs decide about access, so a request for `private` changes the mode, or is refused.
 
+use cairn_client::{AttributeChange, Attributes, InodeId, InodeKind};
 use s3s::dto::{
     AccessControlPolicy, GetBucketAclInput, GetBucketAclOutput, GetObjectAclInput,
     GetObjectAclOutput, Grant, Grantee, Permission, PutBucketAclInput, PutBucketAclOutput,
@@ -10,7 +11,30 @@ use s3s::{S3Response, S3Result, s3_error};
 
 use super::buckets;
 use super::call::Call;
+use super::error::translate;
 use super::list::owner;
+
+/// The permissions of the group class and of the others.
+const SHARED: u32 = 0o077;
+
+pub(super) fn asks_for_private(call: &Call) -> bool {
+    call.header("x-amz-acl") == "private"
+}
+
+/// Leaves access to a file only to its owner. A directory's mode governs other objects, so it stays.
+pub(super) async fn make_private(call: &Call, file: Attributes) -> S3Result<Attributes> {
+    if file.kind() != InodeKind::File || file.mode & SHARED == 0 {
+        return Ok(file);
+    }
+    let change = AttributeChange {
+        mode: Some(file.mode & !SHARED),
+        ..AttributeChange::default()
+    };
+    call.fs
+        .set_attributes(InodeId(file.inode), change)
+        .await
+        .map_err(translate)
+}
 
 fn full_control(uid: u32) -> Grant {
     Grant {
@@ -25,8 +49,9 @@ fn full_control(uid: u32) -> Grant {
     }
 }
 
-/// Accepts only the ACL that is already set. `guard` has checked a canned one.
-fn check_unchanged(call: &Call, uid: u32, policy: Option<AccessControlPolicy>) -> S3Result<()> {
+/// Whether the request asks for an ACL that names only the owner. The others that `guard` accepts
+/// also name the bucket's owner, and change nothing.
+fn is_private(call: &Call, uid: u32, policy: Option<AccessControlPolicy>) -> S3Result<bool> {
     if ![0, uid].contains(&call.caller.uid) {
         return Err(s3_error!(AccessDenied, "only the owner may set an ACL"));
     }
@@ -38,7 +63,7 @@ fn check_unchanged(call: &Call, uid: u32, policy: Option<AccessControlPolicy>) -
                 "the request needs x-amz-acl or an ACL in its body"
             ));
         }
-        None => return Ok(()),
+        None => return Ok(asks_for_private(call)),
     };
     for grantee in grants.iter_mut().filter_map(|it| it.grantee.as_mut()) {
         grantee.display_name = None;
@@ -49,12 +74,11 @@ fn check_unchanged(call: &Call, uid: u32, policy: Option<AccessControlPolicy>) -
             "the only ACL is private: grant access with `dfs chmod`, `dfs setfacl` or a bucket policy"
         ));
     }
-    Ok(())
+    Ok(true)
 }
 
-async fn object_owner(call: &Call, bucket: &str, key: &str) -> S3Result<u32> {
-    let object = call.stat(&call.locate(bucket, key)?, &[]).await?;
-    Ok(object.attributes.uid)
+async fn stat_object(call: &Call, bucket: &str, key: &str) -> S3Result<Attributes> {
+    Ok(call.stat(&call.locate(bucket, key)?, &[]).await?.attributes)
 }
 
 pub(super) async fn get_bucket_acl(
@@ -72,7 +96,7 @@ pub(super) async fn get_object_acl(
     call: &Call,
     input: GetObjectAclInput,
 ) -> S3Result<S3Response<GetObjectAclOutput>> {
-    let uid = object_owner(call, &input.bucket, &input.key).await?;
+    let uid = stat_object(call, &input.bucket, &input.key).await?.uid;
     Ok(S3Response::new(GetObjectAclOutput {
         grants: Some(vec![full_control(uid)]),
         owner: Some(owner(uid)),
@@ -84,8 +108,13 @@ pub(super) async fn put_bucket_acl(
     call: &Call,
     input: PutBucketAclInput,
 ) -> S3Result<S3Response<PutBucketAclOutput>> {
-    let uid = buckets::stat(call, &input.bucket).await?.uid;
-    check_unchanged(call, uid, input.access_control_policy)?;
+    let bucket = buckets::stat(call, &input.bucket).await?;
+    if is_private(call, bucket.uid, input.access_control_policy)? && bucket.mode & SHARED != 0 {
+        return Err(s3_error!(
+            InvalidRequest,
+            "the mode of the bucket's directory admits other users: make it private with `dfs chmod 700`"
+        ));
+    }
     Ok(S3Response::new(PutBucketAclOutput::default()))
 }
 
@@ -93,7 +122,9 @@ pub(super) async fn put_object_acl(
     call: &Call,
     input: PutObjectAclInput,
 ) -> S3Result<S3Response<PutObjectAclOutput>> {
-    let uid = object_owner(call, &input.bucket, &input.key).await?;
-    check_unchanged(call, uid, input.access_control_policy)?;
+    let file = stat_object(call, &input.bucket, &input.key).await?;
+    if is_private(call, file.uid, input.access_control_policy)? {
+        make_private(call, file).await?;
+    }
     Ok(S3Response::new(PutObjectAclOutput::default()))
 }

@@ -138,6 +138,7 @@ async fn complete(
     let draft = Draft {
         content: Content::Staged(Box::new(staged)),
         record,
+        is_private: upload.plan.is_private,
         first: upload.ending(call, &input.bucket),
         xattrs: vec![
             xattr(HEADERS, upload.plan.headers.clone()),

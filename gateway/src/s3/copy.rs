@@ -69,6 +69,7 @@ pub(super) async fn copy_object(
         record,
         xattrs,
         first: Vec::new(),
+        is_private: super::acl::asks_for_private(call),
     };
     let file = draft.publish(call, &at, &conditions).await?;
     let mut result = CopyObjectResult {
@@ -110,6 +111,7 @@ pub(super) async fn upload_part_copy(
         record,
         xattrs: Vec::new(),
         first: Vec::new(),
+        is_private: false,
     };
     let part = parts::publish(call, &at, &draft).await?;
     let mut result = CopyPartResult {

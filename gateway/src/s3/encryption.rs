@@ -61,7 +61,14 @@ pub(super) async fn check(call: &Call, operation: &str) -> S3Result<bool> {
         false => OMISSION_MAX,
     };
     // A request that has not asked for encryption must not fail for want of the answer.
-    Ok(OBJECT_OPERATIONS.contains(&operation) && is_required(call, age).await.unwrap_or(false))
+    let is_required =
+        OBJECT_OPERATIONS.contains(&operation) && is_required(call, age).await.unwrap_or(false);
+    // New data goes only to encrypted volumes, but a volume that has lost its encryption keeps the old.
+    let is_new_data = matches!(
+        operation,
+        "put_object" | "create_multipart_upload" | "upload_part"
+    );
+    Ok(is_required && (is_new_data || !call.fs.internal().has_plain_volume()))
 }
 
 pub(super) fn add_header(headers: &mut HeaderMap) {

@@ -15,7 +15,7 @@ use super::conditions::WriteConditions;
 use super::error::{changed, translate, translate_racing};
 use super::metadata::{self, HEADERS, TAGS, xattr};
 use super::record::Record;
-use super::tags;
+use super::{acl, tags};
 
 /// S3's limit for one request.
 const BODY_BYTES_MAX: u64 = 5 << 30;
@@ -40,6 +40,8 @@ pub(super) struct Draft {
     pub(super) xattrs: Vec<ObjectXattr>,
     /// Applied first, in the same log entry. Only with a staged content.
     pub(super) first: Vec<OperationKind>,
+    /// The client has asked for the ACL `private`.
+    pub(super) is_private: bool,
 }
 
 pub(super) async fn put_object(
@@ -53,7 +55,11 @@ pub(super) async fn put_object(
         xattr(TAGS, tags::of_request(call)?),
     ];
     let draft = receive(call, &at, None).await?;
-    let draft = Draft { xattrs, ..draft };
+    let draft = Draft {
+        xattrs,
+        is_private: acl::asks_for_private(call),
+        ..draft
+    };
     draft.publish(call, &at, &conditions).await?;
     let mut response = S3Response::new(PutObjectOutput {
         e_tag: Some(draft.record.etag()),
@@ -130,6 +136,7 @@ pub(super) async fn receive(
         record: Record::new(verifier.finish(body.body.trailers())?),
         xattrs: Vec::new(),
         first: Vec::new(),
+        is_private: false,
     })
 }
 
@@ -213,6 +220,7 @@ impl Draft {
                 if_version,
                 record: self.record.encode_to_vec(),
                 xattrs: self.xattrs.clone(),
+                is_private: self.is_private,
             };
             match &self.content {
                 Content::Small(bytes) => call.fs.put_object(at, bytes, &publication).await,
@@ -225,6 +233,8 @@ impl Draft {
                 call.fs.stat_object(at, &[]).await.map_err(translate)?;
                 Err(changed())
             }
+            // Below level 17, publishing ignores the flag.
+            Ok(file) if self.is_private => acl::make_private(call, file).await,
             published => published.map_err(translate),
         }
     }

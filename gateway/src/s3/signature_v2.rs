@@ -98,6 +98,14 @@ impl<'a> SignatureV2<'a> {
         if !paths.iter().any(is_signed) {
             return Err(mismatch());
         }
+        let is_listing = matches!(subresources.as_str(), "" | "?uploads" | "?versions");
+        if self.request.method == "GET" && !bucket.is_empty() && target.key.is_empty() && is_listing
+        {
+            return Err(s3_error!(
+                AccessDenied,
+                "Signature Version 2 does not sign the prefix of a listing: sign this link with Version 4"
+            ));
+        }
         Ok((guard::headers(&self.headers, &self.query)?, self.query))
     }
 

@@ -55,6 +55,8 @@ pub(super) struct Plan {
     algorithm: String,
     #[prost(bool, tag = "5")]
     pub(super) is_composite: bool,
+    #[prost(bool, tag = "6")]
+    pub(super) is_private: bool,
 }
 
 pub(super) struct Upload {
@@ -281,6 +283,7 @@ fn plan(call: &Call, key: &str) -> S3Result<Plan> {
         tags: tags::of_request(call)?,
         algorithm: algorithm.map_or("", Algorithm::name).to_owned(),
         is_composite,
+        is_private: super::acl::asks_for_private(call),
     })
 }
 

@@ -7,7 +7,6 @@ use axum::body::Body;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use cairn_protocol::ids::DatanodeId;
-use cairn_protocol::user_token::UserToken;
 use percent_encoding::{CONTROLS, utf8_percent_encode};
 use serde_json::json;
 
@@ -106,15 +105,11 @@ pub(super) async fn to_gateway(call: &Call, holders: &[DatanodeId]) -> Answer {
     let base = base_url(call, holders).await?;
     let path = ascii(call.uri.path());
     let query = ascii(call.uri.query().unwrap_or_default());
-    // As HDFS does: clients do not send their `Authorization` to another address.
-    let token = match UserToken::try_from(call.who.caller.token.clone()) {
-        Err(_) => String::new(),
-        Ok(_) if call.params.has("delegation") => String::new(),
-        // URLs are written down in many places: a key to everything does not belong there.
-        Ok(_) if call.who.by_proxy || call.is_negotiated => {
-            format!("&delegation={}", brief(call).await?)
-        }
-        Ok(token) => format!("&delegation={token}"),
+    // Clients do not send their `Authorization` to another address. Proxies and clients log URLs,
+    // so this one gets a token for minutes, unless the client has put its own there already.
+    let token = match call.who.caller.token.is_empty() || call.params.has("delegation") {
+        true => String::new(),
+        false => format!("&delegation={}", brief(call).await?),
     };
     let location = format!("{base}{path}?{query}&{SECOND_STEP}=cairn{token}");
     let mut response = if call.params.flag("noredirect")?.unwrap_or(false) {

@@ -22,7 +22,10 @@ const FILE_MODE: u32 = 0o644;
 const WRITE_AND_SEARCH: u32 = 3;
 
 pub(super) async fn create(call: &Call, body: &mut Upload) -> Answer {
-    let (user, mode) = call.creation(FILE_MODE)?;
+    let (mut user, mode) = call.creation(FILE_MODE)?;
+    if call.params.permission("permission")?.is_none() {
+        user.fs = user.fs.keeping_access();
+    }
     let options = write_options(call, mode)?;
     body.prepare(&call.headers)?;
     let conditions = conditions(call)?;

@@ -24,6 +24,8 @@ pub struct NamenodeSecurity {
     pub certificate: PathBuf,
     /// The key of that certificate.
     pub key: PathBuf,
+    /// The directory of `dfs setup` or `dfs join`.
+    pub machine: PathBuf,
     /// How long a login is valid, 2s to 168h. Default 1h.
     #[serde(with = "duration")]
     pub login_lifetime: Duration,
@@ -44,6 +46,7 @@ impl Default for NamenodeSecurity {
             ca: PathBuf::new(),
             certificate: PathBuf::new(),
             key: PathBuf::new(),
+            machine: PathBuf::new(),
             login_lifetime: Duration::from_secs(3600),
             system_id_max: 999,
             kerberos: None,
@@ -61,15 +64,16 @@ impl NamenodeSecurity {
             ca: self.ca.clone(),
             certificate: self.certificate.clone(),
             key: self.key.clone(),
+            machine: self.machine.clone(),
         }
     }
 
     pub(super) fn validate(&self) -> Result<(), BadSetting> {
-        if self.auth == Auth::Simple && (self.kerberos.is_some() || !self.oidc.is_empty()) {
+        if self.auth != Auth::Tokens && (self.kerberos.is_some() || !self.oidc.is_empty()) {
             return Err(bad(
                 "security.auth",
                 "\"tokens\" if Kerberos or OIDC is configured",
-                "\"simple\"",
+                format!("{:?}", self.auth).to_lowercase(),
             ));
         }
         if !(2..=168 * 3600).contains(&self.login_lifetime.as_secs()) {

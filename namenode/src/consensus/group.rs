@@ -394,6 +394,17 @@ impl Group {
         Ok(call.await?.0)
     }
 
+    /// The machine whose certificate the namenode at `address` shows; `None` if it does not answer
+    /// over TLS. The connection is new, because an old one may date from before its restart.
+    pub async fn machine_at(&self, address: &str) -> Option<u64> {
+        let connection = self.peers.separate().get(address).await.ok()?;
+        connection
+            .peer()
+            .certificate
+            .as_ref()
+            .map(|it| it.machine())
+    }
+
     /// Whether `PADDING` gets to a member and back. The connection is new, so that a lost packet
     /// holds up nothing else.
     pub async fn exchanges_large_packets(&self, address: &str) -> bool {

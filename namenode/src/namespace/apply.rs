@@ -112,6 +112,7 @@ fn apply_client(
         extents_max: (command.extents_max != 0).then_some(command.extents_max),
         counts_writes: command.counts_writes,
         inherits_group: command.inherits_group,
+        keeps_access: command.keeps_access,
         skips_trash: command.skips_trash,
         origins: command.origins.as_slice().into(),
         step_index: 0,

@@ -3,6 +3,7 @@
 //! Clients' operations travel as they came (`protocol::messages::operation`); what only the leader may propose is
 //! defined here. The leader stamps time and nothing else; ids come from replicated counters inside apply.
 
+use crate::store::security::{MachineRecord, SecurityRecord};
 use cairn_protocol::messages::background::BackgroundSettings;
 use cairn_protocol::messages::binding::BoundIdentity;
 use cairn_protocol::messages::common::{Caller, ClusterSettings};
@@ -35,7 +36,7 @@ pub struct Command {
     /// Which.
     #[prost(
         oneof = "CommandKind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 40, 41, 42, 55, 56, 57, 58, 191, 270, 290, 291, 292, 300, 301, 302, 340, 410, 420, 430, 480, 481, 500, 501, 502, 670"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 40, 41, 42, 55, 56, 57, 58, 191, 270, 290, 291, 292, 300, 301, 302, 340, 410, 420, 430, 480, 481, 500, 501, 502, 670, 700, 701, 702"
     )]
     pub kind: Option<CommandKind>,
 }
@@ -164,6 +165,12 @@ pub enum CommandKind {
     RecordEncryption(RecordEncryption),
     #[prost(message, tag = "481")]
     RequireEncryption(RequireEncryption),
+    #[prost(message, boxed, tag = "700")]
+    SetSecurity(Box<SecurityRecord>),
+    #[prost(message, tag = "701")]
+    SetMachine(MachineRecord),
+    #[prost(message, tag = "702")]
+    ClaimSession(ClaimSession),
     #[prost(message, tag = "500")]
     SettleTail(SettleTail),
     #[prost(message, tag = "501")]
@@ -191,6 +198,17 @@ pub struct RequireEncryption {
     /// False lifts it.
     #[prost(bool, tag = "1")]
     pub is_required: bool,
+}
+
+/// Records the uid that the client of a session without an owner claims.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub struct ClaimSession {
+    /// The session.
+    #[prost(uint64, tag = "1")]
+    pub session: u64,
+    /// The uid.
+    #[prost(uint32, tag = "2")]
+    pub uid: u32,
 }
 
 /// The appends that a file had at a version are on disk. Level 16.
@@ -409,6 +427,9 @@ pub struct ClientCommand {
     /// As in `MutateRequest`. Level 15.
     #[prost(message, optional, boxed, tag = "440")]
     pub expiry: Option<Box<cairn_protocol::messages::expiry::ExpiryChange>>,
+    /// As in `MutateRequest`. Level 17.
+    #[prost(bool, tag = "700")]
+    pub keeps_access: bool,
 }
 
 /// The directories that a command may change, because no other session holds them.

@@ -56,6 +56,8 @@ pub struct Context {
     pub counts_writes: bool,
     /// New inodes get the group of their directory.
     pub inherits_group: bool,
+    /// A new file that replaces another gets that file's permissions.
+    pub keeps_access: bool,
     /// Deleted and replaced names do not go to the trash.
     pub skips_trash: bool,
     /// The origin of the deletions of each step.
@@ -89,6 +91,7 @@ impl Context {
             extents_max: None,
             counts_writes: false,
             inherits_group: false,
+            keeps_access: false,
             skips_trash: false,
             origins: Arc::default(),
             step_index: 0,

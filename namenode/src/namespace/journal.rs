@@ -112,7 +112,10 @@ pub(super) fn begin_replay(
         let message = format!("session {} ended more than 30 days ago", ctx.session);
         return Err(OpError::new(ErrorCode::InvalidArgument, message));
     };
-    if session.owner != sender.owner {
+    let is_permitted = session.owner == sender.owner
+        || (ctx.stamp.level >= level::V0_6
+            && super::session_owner::may_adopt(&sender.owner, &session.owner));
+    if !is_permitted {
         // Not a conflict: the journal must stay for the right credentials.
         let message = format!(
             "session {} was opened by another user, or with another kind of credentials",

@@ -100,7 +100,10 @@ impl CommandKind {
     pub fn level(&self) -> u32 {
         match self {
             Self::SettleTail(_) | Self::ShortenFile(_) | Self::MergeExtents(_) => level::V0_5,
-            Self::WithdrawLoss(_) => level::V0_6,
+            Self::WithdrawLoss(_)
+            | Self::SetSecurity(_)
+            | Self::SetMachine(_)
+            | Self::ClaimSession(_) => level::V0_6,
             Self::RecordEncryption(_) | Self::RequireEncryption(_) => level::V0_5,
             Self::Recount(it) if it.is_upper_bound => level::V0_5,
             Self::SetRateLimit(_) | Self::SetBinding(_) => level::V0_4,

@@ -5,7 +5,8 @@ use cairn_protocol::messages::admin::{
     FsckRequest, GreetReply, RemoveNamenodeRequest, TransferLeadershipRequest,
 };
 use cairn_protocol::messages::common::Caller;
-use cairn_protocol::rpc::{Reply, Request, RpcError};
+use cairn_protocol::net::Role;
+use cairn_protocol::rpc::{Peer, Reply, Request, RpcError};
 use cairn_protocol::{ErrorCode, level};
 
 use super::principal::Principal;
@@ -30,13 +31,28 @@ impl NamenodeService {
         ))
     }
 
+    /// The agent of a new namenode founds or joins the cluster with its machine's certificate.
+    async fn require_founder(
+        &self,
+        peer: &Peer,
+        principal: &Principal,
+        caller: Caller,
+        what: &str,
+    ) -> Result<(), RpcError> {
+        if peer.proof.certifies(Role::Machine) && peer.proof.certifies(Role::Namenode) {
+            return Ok(());
+        }
+        self.require_superuser(principal, caller, what).await
+    }
+
     pub(super) async fn found_cluster(
         &self,
+        peer: &Peer,
         principal: &Principal,
         request: Request,
     ) -> Result<Reply, RpcError> {
         let FoundClusterRequest { caller } = request.decode()?;
-        self.require_superuser(principal, caller, "create a cluster")
+        self.require_founder(peer, principal, caller, "create a cluster")
             .await?;
         let cluster_id = self.founder.found().await?.to_vec();
         let members = self.group.members().into_iter();
@@ -48,6 +64,7 @@ impl NamenodeService {
 
     pub(super) async fn add_namenode(
         &self,
+        peer: &Peer,
         principal: &Principal,
         request: Request,
     ) -> Result<Reply, RpcError> {
@@ -56,7 +73,7 @@ impl NamenodeService {
             address,
             replaces,
         } = request.decode()?;
-        self.require_superuser(principal, caller, "add a namenode")
+        self.require_founder(peer, principal, caller, "add a namenode")
             .await?;
         self.group.require_leader()?;
         let them = self.group.greet(&address, "").await?;

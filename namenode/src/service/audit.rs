@@ -65,11 +65,12 @@ impl Asked {
     pub fn new(peer: &Peer, principal: &Principal, request: &MutateRequest) -> Self {
         let uid = match principal {
             Principal::User(_, record) => record.bearer.uid,
+            Principal::Local(user) => user.uid,
             Principal::Believed | Principal::Operator | Principal::Node => request.caller.uid,
         };
         let user = match principal {
             Principal::User(_, record) => Some(record.user.clone()),
-            Principal::Believed => None,
+            Principal::Believed | Principal::Local(_) => None,
             Principal::Operator | Principal::Node => Some(principal.owner()),
         };
         let mut changes = Vec::new();

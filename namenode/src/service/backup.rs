@@ -14,7 +14,6 @@ use cairn_protocol::messages::backup::{
     BackupFile, BeginBackupReply, BeginBackupRequest, EndBackupRequest, PIECE_BYTES,
     ReadBackupReply, ReadBackupRequest,
 };
-use cairn_protocol::messages::common::Caller;
 use cairn_protocol::rpc::{Reply, Request, RpcError};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -57,28 +56,14 @@ impl Exports {
 }
 
 impl NamenodeService {
-    /// The secrets in a backup mint any token, so a token, which can be revoked, is not enough.
-    async fn require_operator(
-        &self,
-        principal: &Principal,
-        caller: Caller,
-    ) -> Result<(), RpcError> {
-        if matches!(principal, Principal::User(..) | Principal::Node) {
-            let message =
-                "a backup contains the cluster's secrets, and needs an operator's certificate";
-            return Err(RpcError::new(ErrorCode::NotPermitted, message));
-        }
-        self.require_superuser(principal, caller, "back up the metadata")
-            .await
-    }
-
     pub(super) async fn begin_backup(
         &self,
         principal: &Principal,
         request: Request,
     ) -> Result<Reply, RpcError> {
         let BeginBackupRequest { caller } = request.decode()?;
-        self.require_operator(principal, caller).await?;
+        self.require_operator(principal, caller, "back up the metadata")
+            .await?;
         let hold_ms = UNFINISHED_HOLD_MS;
         let begin = CommandKind::BeginBackup(BeginBackup { hold_ms });
         let backup = self.commit(begin).await?.id;
@@ -121,7 +106,8 @@ impl NamenodeService {
             file,
             offset,
         } = request.decode()?;
-        self.require_operator(principal, caller).await?;
+        self.require_operator(principal, caller, "back up the metadata")
+            .await?;
         let Some(files) = self.exports.files(backup) else {
             let message = format!("the namenode that began backup {backup} is gone: start again");
             return Err(RpcError::new(ErrorCode::PreconditionFailed, message));

@@ -81,6 +81,7 @@ impl NamenodeService {
             level: cluster.feature_level,
             gateway_ports: self.gateway_ports.clone(),
             requires_encryption: cluster.requires_encryption,
+            has_plain_volume: cluster.requires_encryption && self.has_plain_volume()?,
             applied_index,
         };
         Ok(Reply::new(&info))
@@ -108,11 +109,19 @@ impl NamenodeService {
         let host: String = host.chars().take(HOST_CHARS_MAX).collect();
         let (controllers, from) = (Arc::clone(&self.controllers), host.clone());
         cairn_daemon::blocking(move || controllers.admit_session(&from)).await?;
+        let owner = match (principal, &description) {
+            (Principal::Believed, Some(it))
+                if self.founded_cluster()?.feature_level >= cairn_protocol::level::V0_6 =>
+            {
+                crate::namespace::session_owner::claimed(it.uid)
+            }
+            _ => principal.owner(),
+        };
         let command = CommandKind::OpenSession(OpenSession {
             client_name,
             nonce,
             host,
-            owner: principal.owner(),
+            owner,
             resumes,
         });
         let proposed = self.group.propose(command).await?;
@@ -132,6 +141,21 @@ impl NamenodeService {
         }))
     }
 
+    /// A session from below level 17 has no owner, so its user could not adopt it with a token.
+    async fn record_claimed_owner(&self, session: u64, uid: u32) -> Result<(), RpcError> {
+        let record = SESSIONS.get(&self.group.state().store().snapshot(), SessionId(session));
+        if record
+            .map_err(internal)?
+            .is_some_and(|it| it.owner.is_empty() && !it.ended)
+            && self.founded_cluster()?.feature_level >= cairn_protocol::level::V0_6
+        {
+            let command =
+                CommandKind::ClaimSession(crate::namespace::command::ClaimSession { session, uid });
+            Box::pin(self.commit(command)).await?;
+        }
+        Ok(())
+    }
+
     pub(super) async fn keep_alive(
         &self,
         principal: &Principal,
@@ -146,6 +170,7 @@ impl NamenodeService {
             inodes: reported[..reported.len().min(OPEN_FILES_MAX)].to_vec(),
             user: match principal {
                 Principal::User(_, it) if !it.acts_for_others => Some(it.bearer.clone()),
+                Principal::Local(user) => Some(user.clone()),
                 _ => None,
             },
         };
@@ -154,6 +179,9 @@ impl NamenodeService {
         // Who was deposed without having heard of it must not say that a session lives: another may hold its locks by now.
         self.group.linearize().await?;
         let description = description.map(sanitized);
+        if let (Principal::Believed, Some(it)) = (principal, &description) {
+            self.record_claimed_owner(session, it.uid).await?;
+        }
         if !self
             .controllers
             .keep_alive(SessionId(session), open_files, description)
@@ -273,6 +301,7 @@ impl NamenodeService {
             unproved,
             request_key: request.request_key,
             inherits_group: request.inherits_group,
+            keeps_access: request.keeps_access,
             skips_trash: request.skips_trash,
             origins: request.origins,
             respects_leases: request.respects_leases,

@@ -19,6 +19,8 @@ use crate::store::{DATANODES, ENCRYPTION_REPORTS};
 /// The largest report of one datanode, and the size after which a page ends.
 const BYTES_MAX: usize = 256 << 10;
 
+const ANSWER_KEPT: std::time::Duration = std::time::Duration::from_secs(1);
+
 impl NamenodeService {
     /// Stores a datanode's report if it has changed.
     pub(super) async fn record_encryption(
@@ -47,6 +49,24 @@ impl NamenodeService {
             self.commit(CommandKind::RecordEncryption(command)).await?;
         }
         Ok(())
+    }
+
+    /// Whether the last report of any datanode falls short. Every gateway asks each second.
+    pub(super) fn has_plain_volume(&self) -> Result<bool, RpcError> {
+        let mut known = self
+            .has_plain_volume
+            .lock()
+            .unwrap_or_else(std::sync::PoisonError::into_inner);
+        if let Some((_, answer)) = known.filter(|(at, _)| at.elapsed() < ANSWER_KEPT) {
+            return Ok(answer);
+        }
+        let reports = ENCRYPTION_REPORTS.all(&self.group.state().store().snapshot());
+        let answer = reports
+            .map_err(internal)?
+            .iter()
+            .any(|(_, it)| it.objection().is_some());
+        *known = Some((tokio::time::Instant::now(), answer));
+        Ok(answer)
     }
 
     pub(super) async fn encryption_status(

@@ -2,7 +2,7 @@
 
 use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::login::{BlockKey, BlockKeys, DelegationTokenRequest};
-use cairn_protocol::net::{Proof, Role};
+use cairn_protocol::net::Role;
 use cairn_protocol::rpc::{Peer, Reply, Request, RpcError};
 
 use super::principal::Principal;
@@ -64,9 +64,7 @@ impl NamenodeService {
     }
 
     pub(super) async fn block_keys(&self, peer: &Peer) -> Result<Reply, RpcError> {
-        if peer.proof == Proof::Clear
-            || !(peer.proof.allows(Role::Namenode) || peer.proof.allows(Role::Datanode))
-        {
+        if !(peer.proof.certifies(Role::Namenode) || peer.proof.certifies(Role::Datanode)) {
             return Err(RpcError::new(
                 ErrorCode::Unauthenticated,
                 "BlockKeys needs the certificate of a node",

@@ -7,6 +7,7 @@ use cairn_protocol::inode_handle::{HandleKey, NamesInodes, TellsInodes};
 use cairn_protocol::messages::common::Caller;
 use cairn_protocol::rpc::RpcError;
 use cairn_protocol::snapshot::{is_read_only, slot};
+use cairn_protocol::user_token::UserTokenKey;
 
 use super::principal::{Principal, user_token_key};
 use super::{NamenodeService, internal};
@@ -34,6 +35,16 @@ impl NamenodeService {
         let handles = match token {
             None if matches!(principal, Principal::Believed | Principal::Operator) => {
                 Handles::Needless
+            }
+            None if matches!(principal, Principal::Local(_)) => {
+                // Such a cluster has no key for user tokens.
+                let ring = crate::keys::key_ring(&self.founded_cluster()?, u64::MAX)?;
+                let key = UserTokenKey {
+                    cluster: ring.cluster,
+                    secret: ring.current.secret,
+                };
+                let key = HandleKey::new(&key, caller.uid.into());
+                Handles::Of(Arc::new(key), self.group.state().store())
             }
             None => Handles::Withheld,
             Some((_, record)) if record.acts_for_others || caller.uid == 0 => Handles::Needless,

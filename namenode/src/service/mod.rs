@@ -29,6 +29,7 @@ mod load;
 mod locks;
 mod login;
 mod lost_files;
+mod machines;
 mod maintenance;
 mod mirror;
 mod names;
@@ -40,6 +41,7 @@ mod quota;
 mod recall;
 mod revocation;
 mod s3_keys;
+mod securing;
 mod sharing;
 mod slow;
 mod snapshots;
@@ -62,7 +64,7 @@ use cairn_daemon::telemetry::Metrics;
 use cairn_daemon::users::NameService;
 use cairn_protocol::messages::admin::SlowRequest;
 use cairn_protocol::messages::common::{CertificateExpiry, FailureInfo};
-use cairn_protocol::net::Proof;
+use cairn_protocol::net::{Proof, Role};
 use cairn_protocol::rpc::{FramedStream, Hello, Peer, Reply, Request, RpcError, Service};
 use cairn_protocol::{ErrorCode, Failure, Method};
 
@@ -82,6 +84,7 @@ pub(crate) use backup::Exports;
 use limit::Limit;
 pub(crate) use login::refresh_issuer_keys;
 use principal::Principal;
+pub(crate) use securing::Security;
 
 /// What the service is made of.
 pub(crate) struct Parts {
@@ -160,6 +163,9 @@ pub(crate) struct NamenodeService {
     footprints: footprints::Footprints,
     name_service: NameService,
     logins: login::Logins,
+    security: Security,
+    /// Whether a datanode lacks the encryption that is required, and when that was looked up.
+    has_plain_volume: Mutex<Option<(tokio::time::Instant, bool)>>,
     load: load::Load,
     waiting_changes: slow::Waiting,
     /// Requests that took long: changes here, and what gateways told.
@@ -202,6 +208,8 @@ impl NamenodeService {
             footprints: footprints::Footprints::default(),
             name_service: NameService::default(),
             logins: login::Logins::default(),
+            security: Security::default(),
+            has_plain_volume: Mutex::default(),
             load: load::Load::new(),
             waiting_changes: slow::Waiting::default(),
             slow: Mutex::default(),
@@ -218,11 +226,18 @@ impl NamenodeService {
 
     async fn dispatch(&self, peer: &Peer, request: Request) -> Result<Reply, RpcError> {
         let method = Method::from_number(request.method).ok_or_else(|| unknown_method(&request))?;
+        if peer.proof.certifies(Role::Machine) && method == Method::Login {
+            return Box::pin(self.login(peer, request)).await;
+        }
         if peer.proof == Proof::Anonymous && peer.hello.token.is_empty() {
             // The connection stays unproved, so the limits for strangers apply to it.
             match method {
                 Method::Login => return Box::pin(self.login(peer, request)).await,
                 Method::Logout => return self.logout(request).await,
+                Method::Join => return Box::pin(self.join(peer, request)).await,
+                Method::RenewCertificate => {
+                    return Box::pin(self.renew_certificate(peer, request)).await;
+                }
                 Method::LoginMethods => return self.login_methods(false),
                 Method::RelayToIssuer => {
                     return Box::pin(self.relay_to_issuer(request)).await;
@@ -306,8 +321,8 @@ impl NamenodeService {
             Method::LocateStripe => self.locate_stripe(request).await,
             Method::Heartbeat => self.heartbeat(request).await,
             Method::ReplicaReport => self.replica_report(request).await,
-            Method::FoundCluster => self.found_cluster(principal, request).await,
-            Method::AddNamenode => self.add_namenode(principal, request).await,
+            Method::FoundCluster => self.found_cluster(peer, principal, request).await,
+            Method::AddNamenode => self.add_namenode(peer, principal, request).await,
             Method::RemoveNamenode => self.remove_namenode(principal, request).await,
             Method::TransferLeadership => self.transfer_leadership(principal, request).await,
             Method::SetDatanodeState => self.set_datanode_state(principal, request).await,
@@ -321,7 +336,7 @@ impl NamenodeService {
             Method::EndBackup => self.end_backup(principal, request).await,
             Method::Status => self.status(principal, request).await,
             Method::StatusPage => self.status_page(principal, request).await,
-            Method::Background => self.background(),
+            Method::Background => self.background(principal),
             Method::Space => Box::pin(self.space_report()).await,
             Method::Fsck => self.fsck(principal, request).await,
             Method::FsckFiles => self.fsck_files(principal, request).await,
@@ -368,6 +383,11 @@ impl NamenodeService {
             Method::RequireEncryption => {
                 Box::pin(self.require_encryption(principal, request)).await
             }
+            Method::Join => Box::pin(self.join(peer, request)).await,
+            Method::RenewCertificate => Box::pin(self.renew_certificate(peer, request)).await,
+            Method::ChangeSecurity => Box::pin(self.change_security(principal, request)).await,
+            Method::ListMachines => Box::pin(self.list_machines(principal, request)).await,
+            Method::IssueConsoleLink => Box::pin(self.issue_console_link(principal, request)).await,
             Method::Compact => Box::pin(self.compact(principal, request)).await,
             Method::Greet => self.greet(request).await,
             Method::RaftAppend
@@ -424,6 +444,8 @@ impl Service for NamenodeService {
         [
             Method::FindName,
             Method::Login,
+            Method::Join,
+            Method::RenewCertificate,
             Method::Fsck,
             Method::StorageUsage,
             Method::FsckFiles,

@@ -1,9 +1,10 @@
 //! Who asks, and what proves it. With `auth = "simple"` connections are in the clear, and what a request says is believed.
 //! Otherwise a node is what its certificate says, and a user is the one whose token comes with the connection or the request.
 
+use cairn_daemon::users::NameServiceError;
 use cairn_protocol::messages::common::Caller;
 use cairn_protocol::messages::login::LOGIN_ROLE;
-use cairn_protocol::net::{Proof, Role};
+use cairn_protocol::net::{Proof, Role, Roles};
 use cairn_protocol::rpc::{Hello, Peer, RpcError};
 use cairn_protocol::s3_key::is_gateway_token;
 use cairn_protocol::user_token::{UserTokenKey, claimed_id};
@@ -11,12 +12,12 @@ use cairn_protocol::{ErrorCode, Failure, Method};
 
 use super::client::check_caller;
 use super::{NamenodeService, grants, internal};
-use crate::namespace::GENERATIONS_MAX;
+use crate::namespace::{GENERATIONS_MAX, session_owner};
 use crate::store::records::{ClusterRecord, UserTokenRecord};
 use crate::store::{Read, SESSIONS, USER_TOKENS};
 
 /// User and group that nobody is: as whom a node asks that brings no token of a user.
-const NOBODY: u32 = 65_534;
+pub(super) const NOBODY: u32 = 65_534;
 
 /// Who is at the other end of a connection, as far as it is proved.
 #[derive(Clone, Debug)]
@@ -27,6 +28,8 @@ const NOBODY: u32 = 65_534;
 pub(crate) enum Principal {
     /// Whoever it says, in the clear.
     Believed,
+    /// A user of this machine whom the kernel has named, on a cluster without `auth`.
+    Local(Caller),
     /// Whoever it says: the superuser in person.
     Operator,
     /// A namenode or datanode. Its gateway asks for users, each with a token of his.
@@ -40,6 +43,7 @@ impl Principal {
     pub fn owner(&self) -> String {
         match self {
             Self::Believed => String::new(),
+            Self::Local(user) => format!("user {}", user.uid),
             Self::Operator => "operator".to_owned(),
             Self::Node => "node".to_owned(),
             Self::User(_, record) => format!("user {}", record.bearer.uid),
@@ -51,7 +55,7 @@ impl Principal {
         match self {
             Self::Believed => claimed.uid == 0,
             Self::Node => true,
-            Self::Operator | Self::User(..) => false,
+            Self::Local(_) | Self::Operator | Self::User(..) => false,
         }
     }
 }
@@ -64,6 +68,8 @@ impl Principal {
 enum Known {
     Good(u64, UserTokenRecord),
     Expired(u64),
+    /// It has expired, and a machine's agent will extend it.
+    Lapsed(u64),
     Nothing,
 }
 
@@ -73,7 +79,7 @@ fn unauthenticated(message: impl Into<String>) -> RpcError {
 
 fn token_wanted() -> RpcError {
     unauthenticated(
-        "this cluster requires a token: run `dfs login`, or get one with `dfs token issue`, pass it with --token-file or CAIRN_TOKEN",
+        "this cluster requires a token: join this machine with `sudo dfs join`, run `dfs login`, or get one with `dfs token issue`, pass it with --token-file or CAIRN_TOKEN",
     )
 }
 
@@ -130,10 +136,20 @@ impl NamenodeService {
             return Err(unauthenticated(message));
         }
         let roles = match peer.proof {
-            Proof::Clear => return Ok(Principal::Believed),
+            Proof::Clear => {
+                self.admit_plain(peer, needed_role(method))?;
+                return Ok(Principal::Believed);
+            }
+            Proof::Local(uid) => {
+                return Ok(Principal::Local(Box::pin(self.local_user(uid)).await?));
+            }
             Proof::Anonymous => None,
             Proof::Certified(roles) => Some(roles),
         };
+        // The membership decides among namenodes, whose tables may lag.
+        if needed_role(method) != Some(Role::Namenode) {
+            self.machine_of(peer)?;
+        }
         let has = |role| roles.is_some_and(|roles| roles.contains(role));
         if has(Role::Operator) {
             return Ok(Principal::Operator);
@@ -151,6 +167,53 @@ impl NamenodeService {
         }
         let (id, record) = self.user_token(&peer.hello.token).await?;
         Ok(Principal::User(id, record))
+    }
+
+    async fn local_user(&self, uid: u32) -> Result<Caller, RpcError> {
+        let unavailable =
+            |error: NameServiceError| RpcError::new(ErrorCode::Unavailable, error.to_string());
+        let names = &self.name_service;
+        let ids = match names.account(uid).await.map_err(unavailable)? {
+            Some((_, ids)) => ids,
+            None => {
+                (names.without_account(uid).await.map_err(unavailable)?).map_err(unauthenticated)?
+            }
+        };
+        Ok(Caller {
+            uid,
+            gid: ids.gid,
+            groups: ids.groups,
+            ..Caller::default()
+        })
+    }
+
+    /// Fails unless the caller could read the cluster's secrets anyway. A token that can be revoked
+    /// is not enough, except that of root on a namenode's machine.
+    pub(super) async fn require_operator(
+        &self,
+        principal: &Principal,
+        caller: Caller,
+        what: &str,
+    ) -> Result<(), RpcError> {
+        let is_operator = match principal {
+            Principal::Believed => !self.is_joined(),
+            Principal::Operator => true,
+            Principal::Local(_) | Principal::Node => false,
+            Principal::User(_, token) => {
+                let id = token.login.as_ref().map_or(0, |it| it.machine);
+                let machine = self.machine(id)?.filter(|_| token.bearer.uid == 0);
+                machine.is_some_and(|it| {
+                    Roles::from_bits(it.description.roles).contains(Role::Namenode)
+                })
+            }
+        };
+        if !is_operator {
+            let message = format!(
+                "{what}: this reaches the cluster's secrets, and needs root on a namenode's machine or an operator's certificate"
+            );
+            return Err(RpcError::new(ErrorCode::NotPermitted, message));
+        }
+        self.require_superuser(principal, caller, what).await
     }
 
     /// In whose name a request is carried out. A request's own token counts more than its connection's.
@@ -173,6 +236,22 @@ impl NamenodeService {
         check_caller(&claimed)?;
         let (id, record) = match principal {
             Principal::Believed => return Ok((claimed, None)),
+            Principal::Local(user) if claimed.uid == user.uid => {
+                let umask = claimed.umask;
+                return Ok((
+                    Caller {
+                        umask,
+                        ..user.clone()
+                    },
+                    None,
+                ));
+            }
+            Principal::Local(user) => {
+                return Err(unauthenticated(format!(
+                    "uid {} may not act as uid {}: only root and the user who runs this cluster may use another name",
+                    user.uid, claimed.uid
+                )));
+            }
             Principal::User(..) if is_gateway_token(&token) => {
                 return Err(unauthenticated("only a node may use a gateway's token"));
             }
@@ -216,6 +295,13 @@ impl NamenodeService {
             Known::Expired(id) => Err(unauthenticated(format!(
                 "token {id} has expired: ask for another one (`dfs login` or `dfs token issue`)"
             ))),
+            // After an outage, the request may come before the agent's. The client tries again.
+            Known::Lapsed(id) => Err(RpcError::new(
+                ErrorCode::Unavailable,
+                format!(
+                    "token {id} has expired, and the agent of its machine has not extended it: see `systemctl status cairn-agent`"
+                ),
+            )),
             Known::Nothing => Err(unauthenticated(
                 "token is not known, or expired long ago: ask for another one (`dfs login` or `dfs token issue`)",
             )),
@@ -268,7 +354,11 @@ impl NamenodeService {
             }
         }
         if now_ms >= record.expires_at_ms {
-            return Ok(Known::Expired(id));
+            let is_of_machine = record.login.is_some_and(|it| it.machine != 0);
+            return Ok(match is_of_machine && now_ms < record.renewable_until_ms {
+                true => Known::Lapsed(id),
+                false => Known::Expired(id),
+            });
         }
         Ok(Known::Good(id, record))
     }
@@ -284,10 +374,15 @@ impl NamenodeService {
             .get(&store.snapshot(), id.into())
             .map_err(internal)?;
         match record {
-            Some(record) if record.owner != principal.owner() => Err(RpcError::new(
-                ErrorCode::PermissionDenied,
-                format!("session {id} belongs to another user"),
-            )),
+            Some(record) if !session_owner::may_adopt(&principal.owner(), &record.owner) => {
+                let message = match record.owner.is_empty() {
+                    true => format!(
+                        "session {id} has not named its user since the upgrade: try again in a minute"
+                    ),
+                    false => format!("session {id} belongs to another user"),
+                };
+                Err(RpcError::new(ErrorCode::PermissionDenied, message))
+            }
             known => Ok(known.is_some()),
         }
     }
@@ -336,6 +431,7 @@ impl NamenodeService {
                 | Method::SetBinding
                 | Method::EvictClient
                 | Method::RequireEncryption
+                | Method::ChangeSecurity
         );
         if !denied && !is_change {
             return;

@@ -7,6 +7,9 @@ use cairn_protocol::ids::DatanodeId;
 use cairn_protocol::messages::admin::{
     GreetReply, GreetRequest, MetricsReply, NamenodeStatus, SlowRequest, StatusReply, StatusRequest,
 };
+use cairn_protocol::messages::background::BackgroundStatus;
+use cairn_protocol::messages::common::Caller;
+use cairn_protocol::messages::mirror::Mirror;
 use cairn_protocol::messages::status_page::{StatusDetail, StatusPageReply, StatusPageRequest};
 use cairn_protocol::rpc::{Reply, Request, RpcError};
 use cairn_protocol::{ErrorCode, level};
@@ -23,8 +26,30 @@ use crate::store::{Read, tail};
 const FULL_PAGE: usize = 200;
 const BRIEF_PAGE: usize = 2000;
 
+const HIDDEN: &str = "shown only to the superuser";
+
 const SHORTENED_NAMED_MAX: usize = 20;
 const SHORTENED_COUNTED_MAX: u64 = 10_000;
+
+/// Names a mirror by its inode, unless the viewer could look its directory up.
+fn hide_unless_reachable(read: &impl Read, viewer: Option<&Caller>, mirror: &mut Mirror) {
+    if !viewer.is_some_and(|it| mirrors::is_reachable(read, it, mirror)) {
+        mirror.path = format!("inode {}", mirror.directory).into_bytes();
+    }
+    // The other side may be private in its own cluster.
+    mirror.peer = HIDDEN.to_owned();
+}
+
+/// The texts of failures may name paths.
+fn hide_causes(status: &mut BackgroundStatus) {
+    let stalls = status.stalled_clients.iter_mut().map(|it| &mut it.cause);
+    for cause in stalls
+        .chain([&mut status.snapshot_refusal])
+        .filter(|it| it.contains('/'))
+    {
+        *cause = HIDDEN.to_owned();
+    }
+}
 
 impl NamenodeService {
     /// The status in one frame, condensed if necessary.
@@ -59,12 +84,12 @@ impl NamenodeService {
                 format!("status detail {detail} is unknown"),
             )
         })?;
-        let sees_paths = detail == StatusDetail::Full
-            && !status.local
-            && self
-                .caller(principal, status.caller.clone())
-                .await
-                .is_ok_and(|it| it.uid == 0);
+        let viewer = match principal {
+            Principal::Node if status.caller.token.is_empty() => None,
+            _ if detail != StatusDetail::Full => None,
+            _ => self.caller(principal, status.caller.clone()).await.ok(),
+        };
+        let sees_paths = viewer.as_ref().is_some_and(|it| it.uid == 0);
         let mut page = StatusPageReply::default();
         match start {
             0 => page.status = self.summary(principal, status).await?,
@@ -79,9 +104,15 @@ impl NamenodeService {
         let mut page = blocking(move || {
             if is_full && start == 0 {
                 page.mirrors = mirrors::with_current_paths(&store.snapshot()).map_err(internal)?;
+                for mirror in page.mirrors.iter_mut().filter(|_| !sees_paths) {
+                    hide_unless_reachable(&store.snapshot(), viewer.as_ref(), mirror);
+                }
             }
             if is_full && start == 0 && !page.status.local {
                 let background = page.background.insert(controllers.background_status()?);
+                if !sees_paths {
+                    hide_causes(background);
+                }
                 tail::scan_shortened(&store.snapshot(), Default::default(), |_, file| {
                     if sees_paths && background.shortened.len() < SHORTENED_NAMED_MAX {
                         background.shortened.push(file);
@@ -104,9 +135,14 @@ impl NamenodeService {
         Ok(Reply::new(&page))
     }
 
-    pub(super) fn background(&self) -> Result<Reply, RpcError> {
+    pub(super) fn background(&self, principal: &Principal) -> Result<Reply, RpcError> {
         self.group.require_majority()?;
         let mut status = self.controllers.background_status()?;
+        match principal {
+            Principal::Believed | Principal::Operator => {}
+            Principal::User(_, token) if token.bearer.uid == 0 => {}
+            _ => hide_causes(&mut status),
+        }
         self.limit_margin(&mut status);
         Ok(Reply::new(&status))
     }
@@ -148,6 +184,7 @@ impl NamenodeService {
         let time_ahead = self.controllers.time_ahead(&cluster);
         let timeline = self.group.clock().timeline(&store.snapshot());
         Ok(StatusReply {
+            open: self.open_status(),
             timeline: Some(timeline.map_err(internal)?),
             cluster_id: cluster.cluster_id,
             term,

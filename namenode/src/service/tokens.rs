@@ -25,7 +25,7 @@ const LIFETIME_MS_MAX: u64 = 10 * 365 * 24 * 3600 * 1000;
 /// Fails where everybody is believed: whoever could get tokens there would have them still when nobody is any more.
 pub(super) fn check_proved(principal: &Principal) -> Result<(), RpcError> {
     match principal {
-        Principal::Believed => Err(RpcError::new(
+        Principal::Believed | Principal::Local(_) => Err(RpcError::new(
             ErrorCode::NotSupported,
             "user tokens require auth = \"tokens\" in [security]",
         )),

@@ -136,6 +136,10 @@ pub enum KeyKind {
     ExpiryOfSetter = 0xc3,
     /// datanode
     EncryptionReport = 0xc4,
+    /// 0
+    Security = 0xd0,
+    /// machine
+    Machine = 0xd1,
 }
 
 /// A key under construction.

@@ -39,6 +39,7 @@ pub mod quota;
 pub mod rate_limits;
 pub mod records;
 pub mod request;
+pub mod security;
 pub mod session_lock;
 pub mod snapshot;
 pub mod stripe;

@@ -756,6 +756,9 @@ pub struct LoginRecord {
     /// Why groups were dropped. Only with `subject`.
     #[prost(string, repeated, tag = "401")]
     pub dropped_groups: Vec<String>,
+    /// The joined machine whose agent obtained it; 0 for other logins. Level 17.
+    #[prost(fixed64, tag = "700")]
+    pub machine: u64,
 }
 
 /// A key of user tokens.

@@ -6,25 +6,28 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use super::path::{BadPath, resolve};
-use super::text;
+use super::{ConfigError, MachineDirectory, text};
+use crate::net::{Openness, Tls, TlsError};
 
 /// Who is believed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Auth {
-    /// Everybody, about who they are; nothing is encrypted.
+    /// The users of this machine, as the kernel names them. Other machines are refused.
     #[default]
+    Local,
+    /// Everybody, about who they are; nothing is encrypted.
     Simple,
     /// Nodes with a certificate of the cluster's CA and users with a token; everything is under TLS.
     Tokens,
 }
 
-/// Settings of security; with `auth = "simple"` the others mean nothing.
+/// Settings of security. All but `auth` need `auth = "tokens"`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct SecuritySettings {
-    /// `simple`: everybody is believed, nothing is encrypted. `tokens`: TLS on every port, certificates between namenodes and
-    /// datanodes, tokens for users. The same in all processes of a cluster. Default `simple`.
+    /// `local`: only this machine is served. `simple`: everybody is believed, nothing is encrypted. `tokens`: TLS on every port,
+    /// certificates between namenodes and datanodes, tokens for users. The same in all processes of a cluster. Default `local`.
     pub auth: Auth,
     /// Certificate of the cluster's CA, from `dfs admin ca init`.
     pub ca: PathBuf,
@@ -32,6 +35,13 @@ pub struct SecuritySettings {
     pub certificate: PathBuf,
     /// The key of this node's certificate; only its owner may read it.
     pub key: PathBuf,
+    /// The directory of `dfs setup` or `dfs join`, instead of the three files.
+    #[serde(skip_serializing_if = "is_unset")]
+    pub machine: PathBuf,
+}
+
+fn is_unset(path: &Path) -> bool {
+    path.as_os_str().is_empty()
 }
 
 /// What the files hold, all PEM.
@@ -41,9 +51,16 @@ pub struct SecurityFiles {
     pub ca: Vec<u8>,
     /// Own certificate and its key.
     pub own: Option<(Vec<u8>, Vec<u8>)>,
+    /// How far the cluster has been secured.
+    pub openness: Openness,
 }
 
 impl SecurityFiles {
+    /// The TLS settings that they make up.
+    pub fn tls(&self) -> Result<Tls, TlsError> {
+        Ok(Tls::new(&self.ca, self.own())?.with_openness(self.openness))
+    }
+
     /// Own certificate and its key.
     pub fn own(&self) -> Option<(&[u8], &[u8])> {
         let own = self.own.as_ref();
@@ -62,6 +79,17 @@ pub enum BadSecurity {
         /// What to do.
         way_out: &'static str,
     },
+    /// A setting would be ignored.
+    #[error("security.{key} is set, but {cause}")]
+    Unused {
+        /// The key in `[security]`.
+        key: &'static str,
+        /// Why it would have no effect.
+        cause: &'static str,
+    },
+    /// The machine's state cannot be read.
+    #[error("security.machine: {0}; {FROM_JOIN}")]
+    Machine(ConfigError),
     /// A path cannot be understood.
     #[error("security.{key}: {source}")]
     Path {
@@ -94,32 +122,83 @@ const FROM_INIT: &str =
     "every node and client needs a readable copy of the one that `dfs admin ca init` created";
 const FROM_ISSUE: &str = "`dfs admin ca issue` creates it for each node";
 
+const FROM_JOIN: &str = "`sudo dfs setup` or `sudo dfs join` creates it";
+
 impl SecuritySettings {
-    /// What a namenode or datanode needs; `None` with `auth = "simple"`. Reads the files, which may block.
+    /// The directory of a joined machine, if that is set.
+    pub fn machine(&self) -> Option<MachineDirectory> {
+        (!is_unset(&self.machine)).then(|| MachineDirectory(self.machine.clone()))
+    }
+
+    /// Fails if a credential is set that would not be used.
+    pub fn check(&self) -> Result<(), BadSecurity> {
+        let files = [
+            ("ca", &self.ca),
+            ("certificate", &self.certificate),
+            ("key", &self.key),
+        ];
+        let file = files.iter().find(|it| !is_unset(it.1)).map(|it| it.0);
+        let unused = |key, cause| Err(BadSecurity::Unused { key, cause });
+        match (file, self.machine().map(|_| "machine")) {
+            (Some(key), _) | (_, Some(key)) if self.auth != Auth::Tokens => unused(
+                key,
+                "only auth = \"tokens\" uses it: set that, or remove the path",
+            ),
+            (Some(key), Some(_)) => unused(key, "security.machine provides it: remove one of them"),
+            _ => Ok(()),
+        }
+    }
+
+    /// What a namenode or datanode needs; `None` without tokens. Reads the files, which may block.
     pub fn read_for_node(&self) -> Result<Option<SecurityFiles>, BadSecurity> {
-        if self.auth == Auth::Simple {
+        self.check()?;
+        if self.auth != Auth::Tokens {
             return Ok(None);
         }
-        let ca = read("ca", &self.ca, FROM_INIT)?;
-        let certificate = read("certificate", &self.certificate, FROM_ISSUE)?;
-        let key = read_key(&self.key)?;
+        let (ca, openness) = self.read_trust()?;
+        let own = match self.machine() {
+            Some(it) => read_identity(&it.certificate(), &it.key(), FROM_JOIN)?,
+            None => read_identity(&self.certificate, &self.key, FROM_ISSUE)?,
+        };
         Ok(Some(SecurityFiles {
             ca,
-            own: Some((certificate, key)),
+            own: Some(own),
+            openness,
         }))
     }
 
-    /// What a client needs: the CA, and a certificate only if it is an operator's.
+    /// What a client needs: the CA, and a certificate only if it is an operator's. `None` without
+    /// tokens, and until all namenodes of a cluster that is being secured speak TLS.
     pub fn read_for_client(&self) -> Result<Option<SecurityFiles>, BadSecurity> {
-        if !self.certificate.as_os_str().is_empty() {
-            return self.read_for_node();
+        if self.auth != Auth::Tokens {
+            return self.check().map(|()| None);
         }
-        if self.auth == Auth::Simple {
-            return Ok(None);
-        }
-        let ca = read("ca", &self.ca, FROM_INIT)?;
-        Ok(Some(SecurityFiles { ca, own: None }))
+        let (ca, openness) = self.read_trust()?;
+        let own = (!is_unset(&self.certificate))
+            .then(|| read_identity(&self.certificate, &self.key, FROM_ISSUE))
+            .transpose()?;
+        Ok((openness != Openness::Open).then_some(SecurityFiles { ca, own, openness }))
     }
+
+    fn read_trust(&self) -> Result<(Vec<u8>, Openness), BadSecurity> {
+        let Some(machine) = self.machine() else {
+            return Ok((read("ca", &self.ca, FROM_INIT)?, Openness::Closed));
+        };
+        let state = machine.state().map_err(BadSecurity::Machine)?;
+        Ok((read("machine", &machine.ca(), FROM_JOIN)?, state.openness))
+    }
+}
+
+/// A certificate, and its key, which other users must not be able to read. May block.
+pub fn read_identity(
+    certificate: &Path,
+    key: &Path,
+    way_out: &'static str,
+) -> Result<(Vec<u8>, Vec<u8>), BadSecurity> {
+    Ok((
+        read("certificate", certificate, way_out)?,
+        read_key(key, way_out)?,
+    ))
 }
 
 fn read(key: &'static str, path: &Path, way_out: &'static str) -> Result<Vec<u8>, BadSecurity> {
@@ -147,10 +226,10 @@ pub fn may_hold_secret(owner: u32, mode: u32) -> bool {
     mode & forbidden == 0
 }
 
-fn read_key(path: &Path) -> Result<Vec<u8>, BadSecurity> {
+fn read_key(path: &Path, way_out: &'static str) -> Result<Vec<u8>, BadSecurity> {
     use std::os::unix::fs::MetadataExt;
     let path = &resolved("key", path)?;
-    let key = read("key", path, FROM_ISSUE)?;
+    let key = read("key", path, way_out)?;
     if std::fs::metadata(path).is_ok_and(|it| !may_hold_secret(it.uid(), it.mode())) {
         return Err(BadSecurity::OpenKey {
             path: path.to_path_buf(),
@@ -197,6 +276,21 @@ mod tests {
     }
 
     #[test]
+    fn certificates_without_tokens_are_refused() {
+        for auth in [Auth::Local, Auth::Simple] {
+            let settings = SecuritySettings {
+                auth,
+                ca: "/etc/cairn/ca.pem".into(),
+                ..SecuritySettings::default()
+            };
+            for read in [settings.read_for_node(), settings.read_for_client()] {
+                let text = read.err().unwrap().to_string();
+                assert!(text.contains("only auth = \"tokens\" uses it"), "{text}");
+            }
+        }
+    }
+
+    #[test]
     fn a_certificate_may_be_named_by_a_url_and_have_a_byte_order_mark() {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("ca.pem");
@@ -223,6 +317,7 @@ mod tests {
             ca: file("ca", 0o644),
             certificate: file("certificate", 0o644),
             key: file("key", 0o644),
+            ..SecuritySettings::default()
         };
         let text = settings.read_for_node().err().unwrap().to_string();
         assert!(text.contains("chmod 600"), "{text}");

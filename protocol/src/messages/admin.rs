@@ -341,6 +341,9 @@ pub struct StatusReply {
     /// The time by which the cluster deletes; absent from software before version 0.6.0.
     #[prost(message, optional, tag = "60")]
     pub timeline: Option<super::timeline::Timeline>,
+    /// Present while callers on other machines need no credential.
+    #[prost(message, optional, tag = "700")]
+    pub open: Option<super::security::OpenStatus>,
 }
 
 /// What is stored, and what is at risk.

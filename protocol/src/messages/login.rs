@@ -23,7 +23,7 @@ pub struct LoginRequest {
     #[prost(uint64, tag = "3")]
     pub s3_lifetime_ms: u64,
     /// What authenticates the user.
-    #[prost(oneof = "Credential", tags = "10, 11, 12")]
+    #[prost(oneof = "Credential", tags = "10, 11, 12, 13, 14")]
     pub credential: Option<Credential>,
 }
 
@@ -40,6 +40,12 @@ pub enum Credential {
     /// Only a namenode may send this.
     #[prost(message, tag = "12")]
     Vouched(Vouched),
+    /// Only a joined machine may send this.
+    #[prost(message, tag = "13")]
+    LocalUser(super::security::LocalUser),
+    /// The code in a link of `dfs console`.
+    #[prost(string, tag = "14")]
+    ConsoleCode(String),
 }
 
 /// A Kerberos ticket.
@@ -235,18 +241,7 @@ pub struct RotateTokenKeyRequest {
     pub revoke_old: bool,
 }
 
-/// Keeps secrets out of logs.
-macro_rules! debug_without_fields {
-    ($($name:ident),*) => {$(
-        impl std::fmt::Debug for $name {
-            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-                f.write_str(stringify!($name))
-            }
-        }
-    )*};
-}
-
-debug_without_fields!(
+super::debug_without_fields!(
     LoginRequest,
     Credential,
     KerberosTicket,

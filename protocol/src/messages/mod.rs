@@ -33,6 +33,7 @@ pub mod properties;
 pub mod query;
 pub mod quota;
 pub mod reachability;
+pub mod security;
 pub mod session;
 pub mod snapshot;
 pub mod space;
@@ -43,6 +44,19 @@ pub mod timeline;
 pub mod transfer;
 pub mod trash;
 pub mod user_token;
+
+/// Keeps secrets out of logs.
+macro_rules! debug_without_fields {
+    ($($name:ident),*) => {$(
+        impl std::fmt::Debug for $name {
+            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                f.write_str(stringify!($name))
+            }
+        }
+    )*};
+}
+
+use debug_without_fields;
 
 #[cfg(test)]
 mod tests;

@@ -105,6 +105,9 @@ pub struct Publication {
     /// Set in the same step.
     #[prost(message, repeated, tag = "4")]
     pub xattrs: Vec<ObjectXattr>,
+    /// Only its owner may use the new file. Ignored below level 17.
+    #[prost(bool, tag = "700")]
+    pub is_private: bool,
 }
 
 /// Creates an unnamed file that this session holds, for [`PutObject`]. It inherits from the deepest
@@ -323,6 +326,7 @@ mod tests {
                     name: "n".to_owned(),
                     value: vec![8],
                 }],
+                ..Publication::default()
             },
             mode: 3,
             staged: 4,

@@ -54,6 +54,9 @@ pub struct ClusterInfo {
     /// The log index at which that held, so that a client can ignore a lagging follower.
     #[prost(uint64, tag = "482")]
     pub applied_index: u64,
+    /// Although encryption is required, a datanode has a volume without it.
+    #[prost(bool, tag = "700")]
+    pub has_plain_volume: bool,
 }
 
 /// Registers a session.
@@ -161,6 +164,9 @@ pub struct MutateRequest {
     /// Only for `Transaction`.
     #[prost(message, optional, boxed, tag = "440")]
     pub expiry: Option<Box<super::expiry::ExpiryChange>>,
+    /// A new file that replaces another gets that file's permissions. Ignored below level 17.
+    #[prost(bool, tag = "700")]
+    pub keeps_access: bool,
 }
 
 /// The outcome of a mutation that succeeded (failures travel as error replies).

@@ -12,11 +12,18 @@ const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 const KEEPALIVE_PROBES: u32 = 6;
 
-/// As much as the standard library asks for.
-const BACKLOG: u32 = 128;
+/// The kernel lowers this to `somaxconn`.
+const BACKLOG: i32 = i32::MAX;
 
 /// With `[::]`, this accepts IPv4 too, whatever the system's default is, and also without IPv6.
 pub(super) async fn listen(address: &str) -> io::Result<TcpListener> {
+    let listener = bind(address).await?;
+    // A second call only replaces the standard library's backlog of 128.
+    rustix::net::listen(&listener, BACKLOG)?;
+    Ok(listener)
+}
+
+async fn bind(address: &str) -> io::Result<TcpListener> {
     let all = match address.parse() {
         Ok(SocketAddr::V6(all)) if all.ip().is_unspecified() => all,
         _ => return TcpListener::bind(address).await,
@@ -27,7 +34,7 @@ pub(super) async fn listen(address: &str) -> io::Result<TcpListener> {
     sockopt::set_ipv6_v6only(&socket, false)?;
     socket.set_reuseaddr(true)?;
     socket.bind(all.into())?;
-    socket.listen(BACKLOG)
+    socket.listen(1)
 }
 
 pub(super) fn keep_alive(stream: &TcpStream) -> io::Result<()> {

@@ -13,9 +13,12 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer, ServerName};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{AlertDescription, ClientConfig, RootCertStore, ServerConfig};
+use tokio::sync::watch;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
-use super::{Stream, TcpStream};
+use super::enrolment::{Anchor, EnrolmentVerifier};
+use super::{Openness, Stream, TcpStream};
+use crate::join_token::{Fingerprint, machine_id};
 use crate::{ErrorCode, Failure};
 
 /// The first byte of every TLS connection; none of our frames and no HTTP request starts with it.
@@ -32,11 +35,22 @@ pub enum Role {
     Operator,
     /// A node that serves S3: it may fetch the secrets of S3 keys, and act as their users.
     S3,
+    /// A machine that has joined: it may obtain tokens for its local users.
+    Machine,
+    /// With `Machine`: its root is the cluster's superuser.
+    Superuser,
 }
 
 impl Role {
     /// Every role.
-    pub const ALL: [Role; 4] = [Role::Namenode, Role::Datanode, Role::Operator, Role::S3];
+    pub const ALL: [Role; 6] = [
+        Role::Namenode,
+        Role::Datanode,
+        Role::Operator,
+        Role::S3,
+        Role::Machine,
+        Role::Superuser,
+    ];
 
     /// As hellos and people say it.
     pub fn name(self) -> &'static str {
@@ -45,6 +59,8 @@ impl Role {
             Self::Datanode => "datanode",
             Self::Operator => "operator",
             Self::S3 => "s3",
+            Self::Machine => "machine",
+            Self::Superuser => "superuser",
         }
     }
 
@@ -60,6 +76,8 @@ impl Role {
             Self::Datanode => "datanode.role.cairn.internal",
             Self::Operator => "operator.role.cairn.internal",
             Self::S3 => "s3.role.cairn.internal",
+            Self::Machine => "machine.role.cairn.internal",
+            Self::Superuser => "superuser.role.cairn.internal",
         }
     }
 }
@@ -72,6 +90,21 @@ impl Roles {
     /// True if `role` is among them.
     pub fn contains(self, role: Role) -> bool {
         self.0 & (1 << role as u8) != 0
+    }
+
+    /// The roles, in the order of [`Role::ALL`].
+    pub fn iter(self) -> impl Iterator<Item = Role> {
+        Role::ALL.into_iter().filter(move |&it| self.contains(it))
+    }
+
+    /// One bit for each role, in that order, as messages and join tokens have them.
+    pub fn bits(self) -> u8 {
+        self.0
+    }
+
+    /// The inverse of [`Roles::bits`].
+    pub fn from_bits(bits: u32) -> Self {
+        Self(bits as u8).iter().collect()
     }
 
     fn of(certificate: &CertificateDer<'_>) -> Self {
@@ -98,6 +131,8 @@ impl FromIterator<Role> for Roles {
 pub enum Proof {
     /// Nothing: the connection is in the clear, and its words are believed.
     Clear,
+    /// The kernel reports this uid for it, which is neither root's nor that of this process.
+    Local(u32),
     /// Nothing: the connection is under TLS without a certificate of the other end. Its words are not believed.
     Anonymous,
     /// The roles in its certificate.
@@ -109,15 +144,28 @@ impl Proof {
     pub fn allows(self, role: Role) -> bool {
         match self {
             Self::Clear => true,
-            Self::Anonymous => false,
+            Self::Local(_) | Self::Anonymous => false,
             Self::Certified(roles) => roles.contains(role),
         }
+    }
+
+    /// True if the other end has a certificate that states `role`.
+    pub fn certifies(self, role: Role) -> bool {
+        matches!(self, Self::Certified(roles) if roles.contains(role))
+    }
+
+    /// True if the connection is under TLS.
+    pub fn is_encrypted(self) -> bool {
+        matches!(self, Self::Anonymous | Self::Certified(_))
     }
 }
 
 /// What the other end of a connection has shown. Cheap to clone.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Certificate(Arc<CertificateDer<'static>>);
+pub struct Certificate {
+    der: Arc<CertificateDer<'static>>,
+    machine: u64,
+}
 
 impl fmt::Debug for Certificate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -128,13 +176,24 @@ impl fmt::Debug for Certificate {
 impl Certificate {
     pub(super) fn of(certificates: Option<&[CertificateDer<'_>]>) -> Option<Self> {
         let own = certificates?.first()?;
-        Some(Self(Arc::new(own.clone().into_owned())))
+        let key = ParsedCertificate::try_from(own)
+            .ok()?
+            .subject_public_key_info();
+        Some(Self {
+            der: Arc::new(own.clone().into_owned()),
+            machine: machine_id(&key),
+        })
+    }
+
+    /// The id of the machine that has its key. It means something only with [`Role::Machine`].
+    pub fn machine(&self) -> u64 {
+        self.machine
     }
 
     /// True if whoever connects to this `host:port` takes it for the certificate of that host.
     pub fn names(&self, address: &str) -> bool {
         let name = ServerName::try_from(host_of(address));
-        let parsed = ParsedCertificate::try_from(&*self.0);
+        let parsed = ParsedCertificate::try_from(&*self.der);
         matches!((name, parsed), (Ok(name), Ok(parsed)) if verify_server_name(&parsed, &name).is_ok())
     }
 }
@@ -161,6 +220,9 @@ pub enum TlsError {
 pub struct Tls {
     /// Held for a look.
     current: Arc<RwLock<Configs>>,
+    /// What HTTP ports show instead of the node's certificate. Held for a look.
+    site: Arc<RwLock<Option<Arc<ServerConfig>>>>,
+    openness: watch::Sender<Openness>,
 }
 
 #[derive(Clone)]
@@ -191,16 +253,68 @@ impl Tls {
 
     /// Trusts certificates of `ca`, and shows its own, with the key that goes with it, if there is one.
     pub fn new(ca: &[u8], own: Option<(&[u8], &[u8])>) -> Result<Self, TlsError> {
-        let configs = Configs::new(ca, own)?;
-        Ok(Self {
+        Ok(Self::of(Configs::new(ca, own)?))
+    }
+
+    /// For a machine that joins: trusts only the CA that its token names.
+    pub fn for_join(authority: Fingerprint) -> Result<Self, TlsError> {
+        Ok(Self::of(Configs::for_enrolment(Anchor::Join(authority))?))
+    }
+
+    /// For the renewal of a machine's certificate: trusts `ca`, and accepts an expired certificate.
+    pub fn for_renewal(ca: &[u8]) -> Result<Self, TlsError> {
+        Ok(Self::of(Configs::for_enrolment(Anchor::Renewal(roots(
+            ca,
+        )?))?))
+    }
+
+    fn of(configs: Configs) -> Self {
+        Self {
             current: Arc::new(RwLock::new(configs)),
-        })
+            site: Arc::default(),
+            openness: watch::Sender::new(Openness::Closed),
+        }
+    }
+
+    /// The same for a cluster that is still being secured.
+    #[must_use]
+    pub fn with_openness(self, openness: Openness) -> Self {
+        Self {
+            openness: watch::Sender::new(openness),
+            ..self
+        }
+    }
+
+    /// Which connections without TLS are still allowed.
+    pub fn openness(&self) -> Openness {
+        *self.openness.borrow()
+    }
+
+    /// Lowers the openness to this, unless it is lower already.
+    pub fn restrict(&self, openness: Openness) {
+        self.openness
+            .send_if_modified(|it| std::mem::replace(it, openness.min(*it)) > openness);
+    }
+
+    /// Returns once no connection without TLS is allowed. Cancel-safe.
+    pub async fn closed(&self) {
+        let mut openness = self.openness.subscribe();
+        // This holds the sender, so the wait cannot fail.
+        let _ = openness.wait_for(|it| *it == Openness::Closed).await;
     }
 
     /// Connections from now on use what `newer` has.
     pub fn renew(&self, newer: &Tls) {
         let configs = newer.configs();
         *self.current.write().unwrap_or_else(PoisonError::into_inner) = configs;
+        self.restrict(newer.openness());
+    }
+
+    /// Makes HTTP ports show a certificate of another CA. Both texts are PEM.
+    pub fn use_for_http(&self, certificate: &[u8], key: &[u8]) -> Result<(), TlsError> {
+        let config = Configs::new(certificate, Some((certificate, key)))?.http;
+        *self.site.write().unwrap_or_else(PoisonError::into_inner) = config;
+        Ok(())
     }
 
     fn configs(&self) -> Configs {
@@ -215,18 +329,38 @@ impl Tls {
         address: &str,
         stream: TcpStream,
     ) -> Result<(Stream, Proof), Failure> {
+        self.connect_if_spoken(address, stream).await?.ok_or_else(|| {
+            let message = format!(
+                "{address} does not speak TLS: it runs without auth = \"tokens\", and here a CA is set (`--ca`, CAIRN_CA or `ca` in [security])"
+            );
+            Failure::new(ErrorCode::Unauthenticated, message)
+        })
+    }
+
+    /// The same, with `None` if the other end has replied without TLS.
+    pub(crate) async fn connect_if_spoken(
+        &self,
+        address: &str,
+        stream: TcpStream,
+    ) -> Result<Option<(Stream, Proof)>, Failure> {
         let host = host_of(address);
         let name = ServerName::try_from(host.to_owned()).map_err(|_| {
             let message = format!("{address}: `{host}` is not a host name");
             Failure::new(ErrorCode::InvalidArgument, message)
         })?;
         let connector = TlsConnector::from(self.configs().dial);
-        let stream = connector
-            .connect(name, stream)
-            .await
-            .map_err(|error| explain(address, &error))?;
+        let stream = match connector.connect(name, stream).await {
+            Ok(stream) => stream,
+            Err(error) if matches!(tls_error(&error), Some(rustls::Error::InvalidMessage(_))) => {
+                return Ok(None);
+            }
+            Err(error) => return Err(explain(address, &error)),
+        };
         let proof = proof(stream.get_ref().1.peer_certificates());
-        Ok((Stream::Tls(Box::new(TlsStream::Client(stream))), proof))
+        Ok(Some((
+            Stream::Tls(Box::new(TlsStream::Client(stream))),
+            proof,
+        )))
     }
 
     /// The listener's side of the handshake for our own protocol. Whoever has no certificate is [`Proof::Anonymous`].
@@ -236,7 +370,12 @@ impl Tls {
 
     /// The listener's side of the handshake for HTTP.
     pub async fn accept_http(&self, stream: TcpStream) -> io::Result<Stream> {
-        Ok(accept(self.configs().http, stream).await?.0)
+        let site = self
+            .site
+            .read()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone();
+        Ok(accept(site.or(self.configs().http), stream).await?.0)
     }
 
     /// False if the connection starts with something else than TLS. Waits for its first byte and leaves it in the socket.
@@ -268,6 +407,21 @@ fn proof(certificates: Option<&[CertificateDer<'_>]>) -> Proof {
 }
 
 impl Configs {
+    fn for_enrolment(anchor: Anchor) -> Result<Self, TlsError> {
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let algorithms = provider.signature_verification_algorithms;
+        let dial = ClientConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()
+            .map_err(|error| TlsError::Authority(error.to_string()))?
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(EnrolmentVerifier { anchor, algorithms }));
+        Ok(Self {
+            dial: Arc::new(dial.with_no_client_auth()),
+            rpc: None,
+            http: None,
+        })
+    }
+
     fn new(ca: &[u8], own: Option<(&[u8], &[u8])>) -> Result<Self, TlsError> {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let roots = Arc::new(roots(ca)?);
@@ -358,10 +512,7 @@ fn host_of(address: &str) -> &str {
 /// What the other end says of the certificate that we have shown. It says so after our side of the handshake is through, instead of an
 /// answer. `None` if that is not what went wrong.
 pub(crate) fn refused_certificate(error: &io::Error) -> Option<String> {
-    let tls = error
-        .get_ref()
-        .and_then(|inner| inner.downcast_ref::<rustls::Error>());
-    let Some(rustls::Error::AlertReceived(alert)) = tls else {
+    let Some(rustls::Error::AlertReceived(alert)) = tls_error(error) else {
         return None;
     };
     let why = match alert {
@@ -378,18 +529,13 @@ pub(crate) fn refused_certificate(error: &io::Error) -> Option<String> {
     Some(format!("this process's certificate was refused: {why}"))
 }
 
+fn tls_error(error: &io::Error) -> Option<&rustls::Error> {
+    error.get_ref()?.downcast_ref()
+}
+
 /// What a failed handshake means to people. What a retry can mend is `Unavailable`.
 fn explain(address: &str, error: &io::Error) -> Failure {
-    let tls = error
-        .get_ref()
-        .and_then(|inner| inner.downcast_ref::<rustls::Error>());
-    match tls {
-        Some(rustls::Error::InvalidMessage(_)) => Failure::new(
-            ErrorCode::Unauthenticated,
-            format!(
-                "{address} does not speak TLS: it runs with auth = \"simple\", and here a CA is set (`--ca`, CAIRN_CA or `ca` in [security])"
-            ),
-        ),
+    match tls_error(error) {
         Some(rustls::Error::InvalidCertificate(why)) => Failure::new(
             ErrorCode::Unauthenticated,
             format!("the certificate of {address} is not accepted: {why}; see `ca` in [security]"),

@@ -75,6 +75,10 @@ impl Dial {
             // backoff returned it at once, so they wait for the next attempt instead.
             Err(failure) if failure.code == ErrorCode::TimedOut && self.caller.is_closed() => {}
             Err(failure) => {
+                let known = self.failed.as_ref().map(|it| it.failure.code);
+                if failure.code == ErrorCode::Unauthenticated && known != Some(failure.code) {
+                    tracing::warn!(error = failure.message, "a connection is not authenticated");
+                }
                 let backoff = match &*self.failed {
                     Some(failed) => (failed.backoff * 2).min(BACKOFF_MAX),
                     None => BACKOFF_MIN,
@@ -141,6 +145,14 @@ impl Peers {
     /// way: the caller knows better where else to go.
     pub async fn get(&self, address: &str) -> Result<Connection, Failure> {
         let connection = self.live_or_dialled(address).await?;
+        let tls = self.inner.options.tls.as_ref();
+        if !connection.peer().proof.is_encrypted()
+            && tls.is_some_and(|it| !it.openness().admits(self.expects))
+        {
+            self.hang_up(address);
+            let message = format!("{address} does not speak TLS: run `dfs join` on its machine");
+            return Err(Failure::new(ErrorCode::Unavailable, message));
+        }
         match self.expects {
             Some(role) if !connection.peer().proof.allows(role) => {
                 let message = format!("{address} has no certificate of a {}", role.name());

@@ -23,7 +23,7 @@ use super::serve_calls::serve_calls;
 use super::standing::{Place, Places, Standing};
 use super::stream::{self, FramedStream};
 use crate::limits::HANDSHAKE_TIMEOUT;
-use crate::net::{Proof, Role, Stream, TcpListener, TcpStream, Tls, accept};
+use crate::net::{Proof, Role, Stream, TcpListener, TcpStream, Tls, accept, other_local_user};
 use crate::repoll::repolled;
 use crate::{ErrorCode, Failure};
 
@@ -92,8 +92,10 @@ pub struct ServerOptions {
     pub unproved_per_address_max: usize,
     /// Under TLS, how long a call connection may prove nothing.
     pub unproved_timeout: Duration,
-    /// Speak TLS and nothing else; in the clear without.
+    /// Speak TLS, and without it only as far as its openness allows.
     pub tls: Option<Tls>,
+    /// Without TLS: serve only this machine, and ask the kernel who has connected.
+    pub is_local: bool,
 }
 
 impl Default for ServerOptions {
@@ -109,6 +111,7 @@ impl Default for ServerOptions {
             unproved_per_address_max: 256,
             unproved_timeout: Duration::from_secs(30),
             tls: None,
+            is_local: false,
         }
     }
 }
@@ -284,16 +287,41 @@ impl Guests {
 }
 
 /// The TLS handshake, if there has to be one. Whoever speaks in the clear then is told so in the clear.
-async fn secure(mut stream: TcpStream, tls: Option<&Tls>) -> Result<(Stream, Proof), Failure> {
-    let Some(tls) = tls else {
-        return Ok((Stream::Plain(stream), Proof::Clear));
+async fn secure(
+    mut stream: TcpStream,
+    options: &ServerOptions,
+) -> Result<(Stream, Proof), Failure> {
+    let Some(tls) = &options.tls else {
+        let user = options.is_local.then(|| other_local_user(&stream));
+        return match user.unwrap_or(Ok(None)) {
+            Ok(uid) => Ok((
+                Stream::Plain(stream),
+                uid.map_or(Proof::Clear, Proof::Local),
+            )),
+            Err(failure) => {
+                // A probe that has closed its connection already is no attempt worth auditing.
+                let is_gone = matches!(
+                    timeout(HANDSHAKE_TIMEOUT, Tls::is_spoken(&mut stream)).await,
+                    Ok(Err(_))
+                );
+                stream::refuse(stream, &failure.clone().into()).await;
+                Err(if is_gone {
+                    ErrorCode::ConnectionLost.into()
+                } else {
+                    failure
+                })
+            }
+        };
     };
     let timed_out = || Failure::new(ErrorCode::TimedOut, "no TLS handshake");
     let lost = |error: io::Error| Failure::new(ErrorCode::ConnectionLost, error.to_string());
     let spoken = timeout(HANDSHAKE_TIMEOUT, Tls::is_spoken(&mut stream));
     if !spoken.await.map_err(|_| timed_out())?.map_err(lost)? {
-        let message = "this cluster speaks TLS only: give its CA certificate with --ca FILE or CAIRN_CA=FILE, or with auth \
-         = \"tokens\" and ca in [security] of the settings";
+        if tls.openness().admits(None) {
+            return Ok((Stream::Plain(stream), Proof::Clear));
+        }
+        let message = "this cluster speaks TLS only: run `sudo dfs join` on this machine, or give the cluster's CA \
+         certificate with --ca FILE or CAIRN_CA=FILE, or with auth = \"tokens\" and ca in [security] of the settings";
         let failure = Failure::new(ErrorCode::Unauthenticated, message);
         stream::refuse(stream, &failure.clone().into()).await;
         return Err(failure);
@@ -306,6 +334,27 @@ async fn secure(mut stream: TcpStream, tls: Option<&Tls>) -> Result<(Stream, Pro
             format!("TLS handshake: {error}"),
         )),
     }
+}
+
+/// Ends a connection without TLS when the cluster stops allowing those, as a failure of the network
+/// would. Dropping the result stops the wait.
+#[cfg(not(cairn_sim))]
+fn cut_when_closed(socket: &TcpStream, tls: Tls) -> Result<JoinSet<()>, Failure> {
+    let socket = std::os::fd::AsFd::as_fd(socket).try_clone_to_owned();
+    let socket = socket.map_err(|error| Failure::new(ErrorCode::Overloaded, error.to_string()))?;
+    let mut task = JoinSet::new();
+    task.spawn(async move {
+        tls.closed().await;
+        // The other end may have closed it first.
+        let _ = rustix::net::shutdown(socket, rustix::net::Shutdown::Both);
+    });
+    Ok(task)
+}
+
+/// The simulator has no TLS.
+#[cfg(cairn_sim)]
+fn cut_when_closed(_: &TcpStream, _: Tls) -> Result<JoinSet<()>, Failure> {
+    Ok(JoinSet::new())
 }
 
 /// A connection that came to nothing. Those that did not prove who they are go to the audit log.
@@ -330,15 +379,21 @@ async fn connection<S: Service>(
         .local_addr()
         .ok()
         .map(|own| (arrival.address, crate::net::canonical(own)));
+    let mut _cutter = None;
     let accepting = async {
-        let (stream, proof) = secure(stream, options.tls.as_ref()).await?;
+        let (stream, proof) = secure(stream, &options).await?;
+        if let (Stream::Plain(socket), Some(tls)) = (&stream, &options.tls) {
+            _cutter = Some(cut_when_closed(socket, tls.clone())?);
+        }
         drop(arrival.place);
         let (seat, standing, full) = match proof {
             Proof::Anonymous => match guests.seat(arrival.address, &options) {
                 Ok((seat, standing)) => (Some(seat), standing, None),
                 Err(full) => (None, Standing::default(), Some(full)),
             },
-            Proof::Clear | Proof::Certified(_) => (None, Standing::default(), None),
+            Proof::Clear | Proof::Local(_) | Proof::Certified(_) => {
+                (None, Standing::default(), None)
+            }
         };
         let mut permits = Vec::new();
         let answer = |theirs: &Hello| {

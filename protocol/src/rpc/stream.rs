@@ -63,15 +63,23 @@ impl FramedStream {
         hello: Hello,
         options: &ConnectionOptions,
     ) -> Result<Self, Failure> {
-        let stream = connect(address).await.map_err(|error| {
-            Failure::new(
-                ErrorCode::Unavailable,
-                format!("connect to {address}: {error}"),
-            )
-        })?;
+        let connect = async || {
+            connect(address).await.map_err(|error| {
+                let message = format!("connect to {address}: {error}");
+                Failure::new(ErrorCode::Unavailable, message)
+            })
+        };
+        let stream = connect().await?;
         let in_process = ClientEnd::offer(address, &stream);
         let (stream, proof) = match &options.tls {
             None => (Stream::Plain(stream), Proof::Clear),
+            // A token must never travel without TLS.
+            Some(tls) if tls.openness().admits(options.expects) && hello.token.is_empty() => {
+                match tls.connect_if_spoken(address, stream).await? {
+                    Some(secured) => secured,
+                    None => (Stream::Plain(connect().await?), Proof::Clear),
+                }
+            }
             Some(tls) => tls.connect(address, stream).await?,
         };
         if let Some(role) = options.expects.filter(|role| !proof.allows(*role)) {

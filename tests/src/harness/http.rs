@@ -47,6 +47,8 @@ mod real {
         cluster.timeouts.patience = Duration::from_secs(20);
         let settings = options.http.clone().unwrap_or_default();
         let options = GatewayOptions {
+            is_local: false,
+            certificates: None,
             cluster,
             metrics,
             settings,

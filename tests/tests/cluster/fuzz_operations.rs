@@ -422,6 +422,7 @@ impl Imagination {
                         name: String::from_utf8_lossy(&it.attribute()).into_owned(),
                         value: it.name(),
                     }),
+                    ..Publication::default()
                 },
                 mode: self.number() as u32,
                 staged: self.maybe(Self::inode).unwrap_or(0),

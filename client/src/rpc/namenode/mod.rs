@@ -215,6 +215,14 @@ impl Namenode {
         lock(&self.encryption).1
     }
 
+    /// Whether a datanode had a volume without the required encryption, as last heard.
+    #[cfg(feature = "internal")]
+    pub(crate) fn has_plain_volume(&self) -> bool {
+        lock(&self.info)
+            .as_ref()
+            .is_some_and(|it| it.0.has_plain_volume)
+    }
+
     /// Whether the last cluster information was requested within this time.
     #[cfg(feature = "internal")]
     pub(crate) fn has_info_within(&self, age: Duration) -> bool {

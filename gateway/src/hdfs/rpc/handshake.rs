@@ -54,7 +54,7 @@ pub(super) async fn accept(
             "a datanode cannot authenticate clients: connect to a namenode",
         ));
     }
-    let challenge = Challenge::new(REALM, &state.settings().hdfs_protection)?;
+    let challenge = Challenge::new(REALM, state.settings().hdfs_protections())?;
     let kerberos = state.providers().kerberos();
     let methods = methods(&challenge, kerberos);
     let names = Vec::from_iter(methods.iter().map(|it| it.method.as_str())).join(", ");
@@ -148,7 +148,7 @@ async fn by_ticket(
         reply(channel, CHALLENGE, Some(accepted.reply)).await?;
         receive(channel, RESPONSE).await?;
     }
-    let offered = &state.settings().hdfs_protection;
+    let offered = state.settings().hdfs_protections();
     reply(
         channel,
         CHALLENGE,

@@ -61,7 +61,7 @@ pub(super) async fn accept(
         return Err(malformed(SASL_REQUIRED));
     }
     channel.expect(framing).await?;
-    let challenge = Challenge::new(REALM, &state.settings().hdfs_protection)?;
+    let challenge = Challenge::new(REALM, state.settings().hdfs_protections())?;
     reply(channel, success(challenge.encode())).await?;
     let message: HandshakeMessage = decode(&mut channel.expect(framing).await?)?;
     let response = match challenge.parse_response(message.payload()) {

@@ -13,6 +13,10 @@ use crate::store::StoreError;
 /// rotation forgets, have expired by then, even if time passes at half its pace (ADR 14).
 const KEY_SEEN_MIN: Duration = Duration::from_secs(40 * 60);
 
+/// While the previous key dates from the open cluster, the current one is replaced as soon as the
+/// last token of the previous one has expired.
+const EXPOSED_KEY_LIFE: Duration = Duration::from_secs(17 * 60);
+
 /// `age` is by the cluster's time and outlasts terms; `seen` is by this leader's monotonic clock.
 fn is_key_due(age: Duration, seen: Duration, life: Duration) -> bool {
     seen >= life || (age >= life && seen >= KEY_SEEN_MIN)
@@ -32,7 +36,13 @@ impl KeyRotation {
         let age = Duration::from_nanos(term.now_ns(&cluster).saturating_sub(current.made_ns));
         self.0.take_if(|(id, _)| *id != current.id);
         let (_, since) = self.0.get_or_insert((current.id, Instant::now()));
-        if !is_key_due(age, since.elapsed(), term.options.rotate_keys_after) {
+        let security = crate::store::security::get(&term.store().snapshot())?;
+        let exposed = security.and_then(|it| it.last_exposed_key);
+        let life = match cluster.keys.iter().any(|it| Some(it.id) <= exposed) {
+            true => EXPOSED_KEY_LIFE,
+            false => term.options.rotate_keys_after,
+        };
+        if !is_key_due(age, since.elapsed(), life) {
             return Ok(());
         }
         let Some(secret) = new_secret(&mut *term.rng()) else {

@@ -110,7 +110,9 @@ fn describe(sessions: &Sessions, id: SessionId, record: &SessionRecord) -> Clien
         client.description.clone_from(&contact.description);
     }
     client.uid = match record.owner.as_str() {
-        "" => client.description.as_ref().map(|it| it.uid),
+        owner if crate::namespace::session_owner::is_unproved(owner) => {
+            client.description.as_ref().map(|it| it.uid)
+        }
         owner => owner
             .strip_prefix("user ")
             .map_or(Some(0), |it| it.parse().ok()),

@@ -20,6 +20,9 @@ pub(crate) const TOKENS_OF_USER_MAX: usize = 1_000;
 /// Further tokens for logins, so that a user at the limit can log in and revoke some.
 const LOGIN_RESERVE: usize = 300;
 
+/// Further tokens for a user who works on many joined machines, each of which needs its own.
+const MACHINE_RESERVE: usize = 10_000;
+
 /// A token, the one it was issued with, and so on: so many at most.
 pub(crate) const GENERATIONS_MAX: usize = 16;
 
@@ -53,10 +56,10 @@ pub(super) fn apply(
     sweep(txn, now_ms)?;
     let uid = cmd.bearer.uid;
     sweep_user(txn, uid, now_ms)?;
-    let reserve = if cmd.login.is_some() && !cmd.is_s3_key {
-        LOGIN_RESERVE
-    } else {
-        0
+    let reserve = match &cmd.login {
+        Some(login) if login.machine != 0 => MACHINE_RESERVE,
+        Some(_) if !cmd.is_s3_key => LOGIN_RESERVE,
+        _ => 0,
     };
     if let Some(full) = full(txn, uid, TOKENS_OF_USER_MAX + reserve)? {
         return Ok(full);

@@ -49,6 +49,7 @@ mod rotate_keys;
 mod rotate_user_key;
 mod seal_open_chunk;
 mod seal_stripe;
+mod security;
 mod set_background_settings;
 mod set_binding;
 mod set_datanode_state;
@@ -127,6 +128,9 @@ pub(super) fn apply(txn: &mut Txn, kind: &CommandKind, ctx: &Context) -> Result<
         CommandKind::SetRateLimit(cmd) => set_rate_limit::apply(txn, *cmd, ctx),
         CommandKind::RecordEncryption(cmd) => encryption::record(txn, cmd),
         CommandKind::RequireEncryption(cmd) => encryption::require(txn, *cmd),
+        CommandKind::SetSecurity(record) => security::set(txn, record),
+        CommandKind::SetMachine(record) => Ok(security::set_machine(txn, record)),
+        CommandKind::ClaimSession(cmd) => security::claim_session(txn, *cmd),
         CommandKind::RetireName(cmd) => retire_name::apply(txn, cmd),
         CommandKind::RecallDelegation(cmd) => recall_delegation::apply(txn, *cmd, ctx),
         CommandKind::ExpireLease(cmd) => expire_lease::apply(txn, *cmd),

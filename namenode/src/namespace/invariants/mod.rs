@@ -11,6 +11,7 @@ mod link_table;
 mod lock_tables;
 mod mirror_table;
 mod name_tables;
+mod security_tables;
 mod session_tables;
 mod snapshot_tables;
 mod token_tables;
@@ -113,6 +114,7 @@ pub fn check_while(
             || key[0] == crate::store::KeyKind::ExpiryPath as u8
             || key[0] == crate::store::KeyKind::ExpiryOfSetter as u8
             || name_tables::check(read, key, value, &mut page)?
+            || security_tables::check(read, key, value, &mut page)?
             || session_tables::check(read, key, value, &mut page)?
             || trash_tables::check_charges(read, &cluster, (key, value), &mut page)?
             || trash_tables::check(read, key, value, &mut page)?

@@ -14,7 +14,7 @@ use crate::namespace::inode::{FILE_BYTES_MAX, REPLICATION_MAX};
 use crate::namespace::path::{self, Entry, Node, Stop};
 use crate::namespace::permission::WRITE;
 use crate::namespace::trash::{self, Removal};
-use crate::namespace::{extents, inode, tail, tree};
+use crate::namespace::{extents, inode, replacement, tail, tree};
 use crate::store::records::{InodeRecord, OrphanRecord};
 use crate::store::{self, Txn};
 
@@ -203,6 +203,9 @@ fn replace(
         return Err(path::failure(ErrorCode::IsADirectory, &cmd.location));
     }
     let (mut node, synced) = make_inode(txn, cmd, ctx, kind, &entry.parent.inode)?;
+    if ctx.keeps_access {
+        replacement::keep_access(ctx, &old.inode, &mut node.inode);
+    }
     node.inode.nlink = 1;
     node.inode.parent = entry.parent.id.0;
     store::inode::put(txn, node.id, &node.inode);

@@ -10,7 +10,7 @@ use crate::namespace::error::OpError;
 use crate::namespace::path::{self, Node};
 use crate::namespace::permission::{READ, WRITE};
 use crate::namespace::trash::{self, Removal};
-use crate::namespace::{delegation, inode, permission, shared, tree};
+use crate::namespace::{delegation, inode, permission, replacement, shared, tree};
 use crate::store::{self, Txn};
 
 /// A directory has exactly one name (I2): `NotPermitted`, as link(2) has it.
@@ -45,6 +45,9 @@ pub(super) fn apply(txn: &mut Txn, cmd: &Link, ctx: &Context) -> Result<OutcomeV
         return Err(path::failure(ErrorCode::IsADirectory, &cmd.location));
     }
     add_link(txn, cmd, ctx, &mut node)?;
+    if ctx.keeps_access && node.inode.nlink == 1 {
+        replacement::keep_access(ctx, &old.inode, &mut node.inode);
+    }
     node.inode.parent = entry.parent.id.0;
     store::inode::put(txn, node.id, &node.inode);
     let replaced = (&old, &node);

@@ -1,6 +1,5 @@
 //! Publishes an object: conditions, parents, name, record and extended attributes in one step.
 
-use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::{InodeKind, Location};
 use cairn_protocol::messages::object::{Publication, PutObject, RECORD_BYTES_MAX};
@@ -8,13 +7,14 @@ use cairn_protocol::messages::operation::{
     Create, IfExists, InodeOutcome, Link, Mkdir, OutcomeKind, OutcomeValue, RemoveXattr, SetXattr,
     XattrMode,
 };
+use cairn_protocol::{ErrorCode, level};
 
 use super::{create, link, mkdir, remove_xattr, set_xattr};
 use crate::namespace::context::Context;
 use crate::namespace::error::OpError;
 use crate::namespace::object::{self, KeyWalk};
 use crate::namespace::path::{self, Node, Walk};
-use crate::namespace::{inode, tree};
+use crate::namespace::{inode, replacement, tree};
 use crate::store::{self, StoreError, Txn};
 
 /// The mode of implicit directories, before the umask or the default access control list.
@@ -38,6 +38,7 @@ pub(super) fn apply(
         return Err(walk.failure(ErrorCode::AlreadyExists));
     }
     make_parents(txn, ctx, &mut walk)?;
+    let replaced = walk.target().map(|it| it.inode.clone());
     let mut outcome = match walk.target() {
         Some(directory) if walk.is_directory => {
             let record = &directory.inode;
@@ -52,7 +53,15 @@ pub(super) fn apply(
         }
         _ => make(txn, cmd, ctx, &walk)?,
     };
-    let node = describe(txn, ctx, InodeId(outcome.attributes.inode), publication)?;
+    let mut node = describe(txn, ctx, InodeId(outcome.attributes.inode), publication)?;
+    // This comes last, because the old mode may forbid setting the extended attributes.
+    if let Some(old) = replaced {
+        replacement::keep_access(ctx, &old, &mut node.inode);
+    }
+    if publication.is_private && !walk.is_directory && ctx.stamp.level >= level::V0_6 {
+        replacement::make_private(&mut node.inode);
+    }
+    store::inode::put(txn, node.id, &node.inode);
     outcome.attributes = inode::attributes(node.id, &node.inode);
     Ok(OutcomeKind::Inode(outcome).into())
 }
@@ -134,7 +143,7 @@ fn make(
     inode_outcome(create::apply(txn, &file, ctx)?)
 }
 
-/// Sets the extended attributes and the record.
+/// Sets the extended attributes. Returns the inode with its record, for the caller to store.
 fn describe(
     txn: &mut Txn,
     ctx: &Context,
@@ -166,7 +175,6 @@ fn describe(
     node.inode.object_record.clone_from(&publication.record);
     node.inode.is_implicit = false;
     inode::touch(&mut node.inode, ctx.stamp);
-    store::inode::put(txn, id, &node.inode);
     Ok(node)
 }
 

@@ -26,6 +26,11 @@ pub(crate) fn with_current_paths(read: &impl Read) -> Result<Vec<Mirror>, StoreE
     Ok(all)
 }
 
+/// Whether the caller can look the mirror's directory up by its path.
+pub(crate) fn is_reachable(read: &impl Read, caller: &Caller, mirror: &Mirror) -> bool {
+    path::resolve(read, caller, &Location::path(&*mirror.path), true).is_ok()
+}
+
 /// Whether one of the inodes has a name below `top`.
 pub(crate) fn is_any_below(
     read: &impl Read,

@@ -81,7 +81,12 @@ pub(in crate::namespace) fn record(
 }
 
 /// Whether a snapshot may see the new value in place of the old one.
-fn looks_the_same(stamp: Stamp, key: &[u8], old: &[u8], new: Option<&[u8]>) -> Result<bool, StoreError> {
+fn looks_the_same(
+    stamp: Stamp,
+    key: &[u8],
+    old: &[u8],
+    new: Option<&[u8]>,
+) -> Result<bool, StoreError> {
     let Some(new) = new else {
         return Ok(false);
     };

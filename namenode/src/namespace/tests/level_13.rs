@@ -41,6 +41,7 @@ pub(super) fn log_in(world: &mut World) -> u64 {
         dropped_groups: Vec::new(),
         source: "REALM".to_owned(),
         client: "dfs".to_owned(),
+        ..LoginRecord::default()
     });
     world
         .command(CommandKind::IssueUserToken(IssueUserToken {

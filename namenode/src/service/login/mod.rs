@@ -4,6 +4,8 @@
 
 mod account;
 mod binding;
+mod console;
+mod machine;
 mod token;
 
 use std::fmt::Display;
@@ -11,12 +13,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_identity::oidc::SignIn;
-use cairn_identity::{CREDENTIAL_BYTES_MAX, Identity, IdentityError, Kerberos, Providers};
+use cairn_identity::{CREDENTIAL_BYTES_MAX, IdentityError, Kerberos, Providers};
 use cairn_protocol::ErrorCode;
+use cairn_protocol::config::Auth;
 use cairn_protocol::messages::login::{
     Credential, IssuerInfo, LoginGrant, LoginMethods, LoginRequest, RelayReply, RelayRequest,
 };
-use cairn_protocol::net::{Proof, Role};
+use cairn_protocol::net::Role;
 use cairn_protocol::rpc::{Peer, Reply, Request, RpcError};
 use futures::future::join_all;
 use tokio::sync::{Mutex, Semaphore};
@@ -43,6 +46,7 @@ pub(super) struct Logins {
     registers_users: bool,
     system_id_max: u32,
     hdfs_protection: Vec<String>,
+    console: console::ConsoleLinks,
     /// By uid. Held from the search for a token until its commit, so that concurrent logins share one.
     issuing: [Mutex<()>; 32],
 }
@@ -96,10 +100,12 @@ impl NamenodeService {
             registers_users: config.gateway.register_users,
             hdfs_protection: config
                 .gateway
-                .hdfs_protection
+                .hdfs_protections()
                 .iter()
+                .filter(|_| config.security.auth == Auth::Tokens)
                 .map(|it| it.name().to_owned())
                 .collect(),
+            console: console::ConsoleLinks::new(config, &self.address),
             ..Logins::default()
         };
         self
@@ -174,7 +180,7 @@ impl NamenodeService {
     }
 
     pub(super) async fn login(&self, peer: &Peer, request: Request) -> Result<Reply, RpcError> {
-        if peer.proof == Proof::Clear {
+        if !peer.proof.is_encrypted() {
             return Err(RpcError::new(
                 ErrorCode::NotSupported,
                 "logins require auth = \"tokens\" in [security]",
@@ -210,16 +216,32 @@ impl NamenodeService {
             .credential
             .take()
             .ok_or_else(|| refused("no credential of a known kind"))?;
-        let identity = self.verify_credential(peer, &credential).await?;
+        let identity = match &credential {
+            Credential::LocalUser(user) => {
+                return Ok(self
+                    .log_in_local_user(peer, user.clone(), request.extends)
+                    .await?);
+            }
+            Credential::ConsoleCode(code) => return Ok(self.redeem_console_code(code)?),
+            Credential::Jwt(jwt) => self.logins.providers.verify_jwt(jwt).await?,
+            Credential::Vouched(vouched) if peer.proof.allows(Role::Namenode) => {
+                self.kerberos()?.identify(&vouched.principal)?
+            }
+            Credential::Vouched(_) => {
+                return Err(refused("only a namenode may vouch for a principal"));
+            }
+            Credential::Kerberos(ticket) => {
+                let kerberos = self.kerberos()?;
+                kerberos.identify(&kerberos.accept_login(&ticket.token, &ticket.proof).await?)?
+            }
+        };
         self.group.linearize().await?;
         let (account, from) = match &credential {
             Credential::Vouched(vouched) => (
                 self.effective_account(identity, vouched).await?,
                 &vouched.address,
             ),
-            Credential::Kerberos(_) | Credential::Jwt(_) => {
-                (self.account(identity).await?, &peer.address)
-            }
+            _ => (self.account(identity).await?, &peer.address),
         };
         self.bind(&account).await?;
         let id = self.login_token(&account, &request, from).await?;
@@ -233,28 +255,6 @@ impl NamenodeService {
             .providers
             .kerberos()
             .ok_or_else(|| refused("this namenode has no [security.kerberos]"))
-    }
-
-    async fn verify_credential(
-        &self,
-        peer: &Peer,
-        credential: &Credential,
-    ) -> Result<Identity, LoginError> {
-        let principal = match credential {
-            Credential::Jwt(jwt) => return Ok(self.logins.providers.verify_jwt(jwt).await?),
-            Credential::Vouched(vouched) if peer.proof.allows(Role::Namenode) => {
-                vouched.principal.clone()
-            }
-            Credential::Vouched(_) => {
-                return Err(refused("only a namenode may vouch for a principal"));
-            }
-            Credential::Kerberos(ticket) => {
-                self.kerberos()?
-                    .accept_login(&ticket.token, &ticket.proof)
-                    .await?
-            }
-        };
-        Ok(self.kerberos()?.identify(&principal)?)
     }
 }
 

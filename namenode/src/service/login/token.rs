@@ -18,7 +18,7 @@ use crate::store::{Read, StoreError, TOKENS_OF_USER, USER_TOKENS};
 
 const DAY_MS: u64 = 24 * 3600 * 1000;
 /// How long after a login another one can still extend its token.
-const RETENTION_MS: u64 = 7 * DAY_MS;
+pub(super) const RETENTION_MS: u64 = 7 * DAY_MS;
 /// How long further requests get the same S3 key.
 const S3_REUSE_MS: u64 = 5 * 60 * 1000;
 /// A user's further machines share a token, so that one account can log in on every machine.
@@ -53,7 +53,9 @@ fn reusable(
         let Some(record) = USER_TOKENS.get(read, id)? else {
             continue;
         };
-        let Some(login) = &record.login else { continue };
+        let Some(login) = record.login.as_ref().filter(|it| it.machine == 0) else {
+            continue;
+        };
         let is_same_user = record.user == account.user
             && record.real_user == account.real_user
             && record.bearer.uid == account.bearer.uid

@@ -1,0 +1,47 @@
+//! Who may continue a session, or replay its journal.
+//!
+//! The owner of a session is `user UID`, `operator` or `node` if a credential opened it. Otherwise
+//! it is empty, or from level 17 `claimed UID`.
+
+const CLAIMED: &str = "claimed ";
+
+/// The owner of a session whose client has named this uid without proof.
+pub(crate) fn claimed(uid: u32) -> String {
+    format!("{CLAIMED}{uid}")
+}
+
+/// Whether the session was opened without a credential.
+pub(crate) fn is_unproved(owner: &str) -> bool {
+    owner.is_empty() || owner.starts_with(CLAIMED)
+}
+
+/// A session from before the cluster was secured passes to its user and to the superuser.
+pub(crate) fn may_adopt(sender: &str, owner: &str) -> bool {
+    let is_same_user = sender
+        .strip_prefix("user ")
+        .is_some_and(|uid| owner.strip_prefix(CLAIMED) == Some(uid));
+    let is_trusted = is_unproved(sender) || matches!(sender, "user 0" | "operator");
+    sender == owner || is_same_user || (is_unproved(owner) && is_trusted)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::may_adopt;
+
+    #[test]
+    fn only_its_user_and_the_superuser_adopt_an_unproved_session() {
+        for (sender, owner, expected) in [
+            ("user 5", "claimed 5", true),
+            ("user 5", "claimed 55", false),
+            ("user 5", "", false),
+            ("node", "claimed 5", false),
+            ("user 0", "", true),
+            ("operator", "claimed 5", true),
+            ("claimed 0", "claimed 5", true),
+            ("claimed 5", "user 5", false),
+            ("user 0", "user 5", false),
+        ] {
+            assert_eq!(may_adopt(sender, owner), expected, "{sender}, {owner}");
+        }
+    }
+}
