@@ -1,7 +1,7 @@
 //! Makes or finds the copy of a directory, and gives it its metadata when it is full.
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError};
 
 use anyhow::{Result, anyhow};
 use cairn_client::AttributeChange;
@@ -16,7 +16,7 @@ use crate::losses::Loss;
 use crate::observer::Change;
 use crate::report::in_source;
 use crate::text::escape;
-use crate::tree::{Cursor, Entry, FILLING, ITSELF, Target, is_taken};
+use crate::tree::{Cursor, Entry, FILLING, ITSELF, Target, Xattrs, is_taken};
 
 const NOT_A_DIRECTORY: &str = "Not a directory (cannot replace a file with a directory: remove it first, or choose another target)";
 
@@ -106,6 +106,51 @@ impl Visit {
         }
     }
 
+    /// Records that the target directory keeps a name that this run does not copy.
+    pub(super) fn note_other_name(&self) {
+        let mut directories = self
+            .run
+            .with_other_names
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let mut path = self.path.as_slice();
+        while !directories.contains(path) {
+            directories.insert(path.to_vec());
+            path = &path[..path.iter().rposition(|&it| it == b'/').unwrap_or(0)];
+        }
+    }
+
+    /// The source's permissions would admit more users to an existing directory. It keeps its own if
+    /// they protect names that are no copies. A plain copy does not list its target, so it assumes that
+    /// of its top directory.
+    fn guard(&self, wanted: &mut Wanted, own: &Entry, current: &Xattrs, change: &str) {
+        let run = &self.run;
+        let has_other_names = match run.policy.is_exact() {
+            true => (run
+                .with_other_names
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner))
+            .contains(&self.path),
+            false => self.path.is_empty(),
+        };
+        let name = escape(&run.report.name(false, &self.path));
+        if has_other_names {
+            wanted.keep_permissions(own, current);
+            run.report.observer().warn(&format!(
+                "{name}: the directory keeps its permissions, because the source's {change} would give more users access to what else is in it"
+            ));
+        } else if self.path.is_empty() {
+            let verb = if run.options.is_dry_run {
+                "would get"
+            } else {
+                "gets"
+            };
+            run.report.observer().warn(&format!(
+                "{name}: the directory {verb} the source's {change}, which may give more users access to the copies in it"
+            ));
+        }
+    }
+
     /// Gives the target directory the metadata of `source`.
     pub(super) async fn finish(&self, source: Entry) -> Result<()> {
         let (Some(target), Some(own)) = (self.target.as_deref(), &self.own) else {
@@ -114,25 +159,16 @@ impl Visit {
         let run = &self.run;
         let mut wanted = Wanted::read(self, source).await?;
         let current = wanted.current_xattrs(self, own).await?;
+        if !(self.is_new || run.roots.is_target_new)
+            && run.sides.is_none()
+            && let Some(change) = wanted.widening(own, &current)
+        {
+            self.guard(&mut wanted, own, &current, &change);
+        }
         let differs = match run.options.ignores_directory_times {
             true => wanted.differs_from(own, &current),
             false => !wanted.matches(own, &current),
         };
-        if self.path.is_empty()
-            && !(self.is_new || run.roots.is_target_new)
-            && run.sides.is_none()
-            && let Some(change) = wanted.widening(own, &current)
-        {
-            let top = escape(&run.report.name(false, &self.path));
-            let verb = if run.options.is_dry_run {
-                "would get"
-            } else {
-                "gets"
-            };
-            run.report.observer().warn(&format!(
-                "{top}: the directory {verb} the source's {change}, which may give more users access to all that is in it"
-            ));
-        }
         if !run.options.is_dry_run
             && (differs || self.modified.initialized() || wanted.corrects_access_time(self, own))
         {

@@ -252,6 +252,16 @@ impl Wanted {
         (!parts.is_empty()).then(|| parts.join(" and "))
     }
 
+    /// Leaves the owner, the group, the mode and the ACLs of a directory as they are.
+    pub(super) fn keep_permissions(&mut self, directory: &Entry, xattrs: &Xattrs) {
+        (self.change.uid, self.change.gid) = (None, None);
+        self.change.mode = Some(directory.attributes.mode);
+        self.xattrs.retain(|name, _| !is_acl(name));
+        let acls = xattrs.iter().filter(|(name, _)| is_acl(name));
+        self.xattrs
+            .extend(acls.map(|(name, value)| (name.clone(), value.clone())));
+    }
+
     pub(super) fn matches(&self, entry: &Entry, xattrs: &Xattrs) -> bool {
         !self.differs_from(entry, xattrs)
             && (self.change.mtime_ns.is_none() || entry.has_time_of(&self.source))

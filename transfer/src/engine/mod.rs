@@ -154,6 +154,8 @@ pub(crate) struct Run {
     pending: Mutex<PendingDeletions>,
     /// The names that the target had, and that the source has too.
     kept: AtomicU64,
+    /// The directories in or below which the target keeps names that the source lacks.
+    with_other_names: Mutex<std::collections::BTreeSet<Vec<u8>>>,
     /// The highest directory of each tree.
     source_top: OnceLock<Entry>,
     target_top: OnceLock<Entry>,
@@ -197,6 +199,7 @@ impl Run {
             links: HardLinks::default(),
             pending: Mutex::default(),
             kept: AtomicU64::new(0),
+            with_other_names: Mutex::default(),
             source_top: OnceLock::new(),
             target_top: OnceLock::new(),
         }

@@ -232,9 +232,11 @@ impl Visit {
                     continue;
                 }
             }
-            let path = item.path.clone();
-            if let Some(Some(item)) = run.report.check(&path, self.select(item).await) {
-                self.start(item, tasks).await?;
+            let (path, exists) = (item.path.clone(), item.existing.is_some());
+            match run.report.check(&path, self.select(item).await) {
+                Some(Some(item)) => self.start(item, tasks).await?,
+                _ if exists => self.note_other_name(),
+                _ => {}
             }
         }
         Ok(())
@@ -316,7 +318,14 @@ impl Visit {
                 .lock()
                 .unwrap_or_else(PoisonError::into_inner)
                 .push(entry);
-        } else if delete::is_due(self, &entry) {
+            return Ok(());
+        }
+        if self.run.options.deletion == super::Deletion::Never
+            || self.run.protects(&below(&self.path, &entry.name), &entry)
+        {
+            self.note_other_name();
+        }
+        if delete::is_due(self, &entry) {
             let (visit, permit) = (
                 self.clone(),
                 self.run.limits.entries.clone().acquire_owned().await?,

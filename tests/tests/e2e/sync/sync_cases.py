@@ -54,6 +54,15 @@ class Sync(Case):
         for command in self.up, self.down:
             self.assertIn("mode (755 instead of 700)", attempt(*command, check=True).stderr)
 
+    def test_a_private_directory_with_other_files_stays_private(self):
+        (self.source / "below").mkdir()
+        self.a.dfs("mkdir", "-p", "/t/below")
+        self.a.dfs("touch", "/t/below/secret")
+        for private in "/t", "/t/below":
+            self.a.dfs("chmod", "700", private)
+            dfs("sync", f"file:{self.source}", "cairn://a/t")
+            self.assertEqual(self.a.dfs("stat", "--format", "%a", private).strip(), "700")
+
     def test_everything_is_kept_in_each_direction(self):
         fill(self.source)
         self.round_trip()
