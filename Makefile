@@ -148,9 +148,10 @@ test-deploy: debug # The image with the Compose file's services, and the Helm ch
 	@$(ENV) DFS=$(DEBUG_DFS) python3 -B tests/kubernetes/test_compose.py
 	@$(ENV) DFS=$(DEBUG_DFS) python3 -B tests/kubernetes/test_chart.py
 
-test-guest: build # The mount on Debian's kernel, its systemd unit and the chart's pods, in QEMU; needs root and Debian on x86-64.
+test-guest: build # The mount on Debian's kernel, the systemd units and the chart's pods, in QEMU; needs root and Debian on x86-64.
 	@$(ENV) DFS=$(RELEASE_DFS) python3 -B tests/kubernetes/test_mount_kernel.py
 	@$(ENV) DFS=$(RELEASE_DFS) python3 -B tests/kubernetes/test_mount_unit.py
+	@$(ENV) DFS=$(RELEASE_DFS) python3 -B tests/kubernetes/test_units.py
 	@$(ENV) DFS=$(RELEASE_DFS) python3 -B tests/kubernetes/test_pods.py
 
 test-python: bootstrap-debug # Packs the debug build as a wheel, and tests it in a new environment: make test-python ARGS='-k fork'
@@ -193,8 +194,8 @@ sim-mutants: bootstrap-debug # Checks that the simulation finds each of the bugs
 mount-proof: debug # All tests of the mount with fsx at full length; needs root: make mount-proof OPERATIONS=100000
 	@$(ENV) scripts/mount-proof $(OPERATIONS)
 
-three-machines: debug # The deploy guide on three network namespaces, with partitions and power loss; needs root.
-	@$(ENV) DFS=$(DEBUG_DFS) scripts/three-machines
+three-machines: bootstrap-debug # The deploy and security guides on network namespaces, with partitions and power loss; needs root.
+	@$(ENV) cargo build $(TESTED) --lib --bins --examples && DFS=$(DEBUG_DFS) scripts/three-machines
 
 doc: bootstrap-debug
 	@$(ENV) RUSTDOCFLAGS="-D warnings" cargo doc --workspace --lib --bins --examples --no-deps --quiet

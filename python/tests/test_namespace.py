@@ -114,6 +114,20 @@ def test_umask_auto_mkdir_and_touch(fs, top):
     assert fs.modified(path) > before and fs.cat(path) == b"x"
 
 
+def test_a_replacement_keeps_the_mode(fs, top):
+    path = f"{top}/private"
+    fs.pipe({path: b"old", f"{top}/open": b"new"})
+    fs.chmod(path, 0o600)
+
+    def write():
+        with fs.open(path, "wb") as file:
+            file.write(b"new")
+
+    for replace in write, lambda: fs.pipe(path, b"new"), lambda: fs.cp_file(f"{top}/open", path):
+        replace()
+        assert (fs.info(path)["mode"], fs.cat(path)) == (0o600, b"new")
+
+
 def test_the_name_of_a_cluster_is_not_taken_for_a_directory(fs, tmp_path, monkeypatch):
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
     (tmp_path / "cairn/clusters").mkdir(parents=True)

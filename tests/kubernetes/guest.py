@@ -6,7 +6,7 @@ import socket
 import subprocess
 from pathlib import Path
 
-from cairn_rig import REPOSITORY, await_port, start
+from cairn_rig import REPOSITORY, await_port, eventually, start
 from rig import Word, run
 
 ADDRESS = "10.99.0.2"
@@ -37,7 +37,7 @@ def boot(files: dict[str, Word]) -> None:
         env LD_LIBRARY_PATH={qemu}/usr/lib/x86_64-linux-gnu:{qemu}/lib/x86_64-linux-gnu
         QEMU_MODULE_DIR={qemu}/usr/lib/x86_64-linux-gnu/qemu
         {qemu}/usr/bin/qemu-system-x86_64 -L {qemu}/usr/share/qemu -L {qemu}/usr/share/seabios
-        -accel tcg -cpu Westmere -smp 2 -m 5G -nodefaults -display none -serial stdio -no-reboot
+        -accel tcg -cpu Westmere -smp 2 -m 5G -nodefaults -display none -serial stdio
         -drive file=disk,format=raw,if=none,id=disk,cache=unsafe -device nvme,drive=disk,serial=disk
         -netdev tap,id=net,ifname=tap,script=no,downscript=no -device virtio-net-pci,netdev=net,romfile=
         -device virtio-rng-pci -kernel guest/kernel -append
@@ -47,9 +47,23 @@ def boot(files: dict[str, Word]) -> None:
     await_port(SHELL_PORT, process, "guest.log", host=ADDRESS, seconds=900)
 
 
-def shell(script: str) -> str:
+def reboot() -> None:
+    """Shuts the guest down in order, and waits until it has started again."""
+    read_id = "cat /proc/sys/kernel/random/boot_id"
+    before = shell(f"{read_id}; systemd-run --quiet --on-active=1 systemctl reboot")
+
+    def has_restarted() -> bool:
+        try:
+            return shell(read_id, seconds=10) != before
+        except (OSError, AssertionError):
+            return False
+
+    eventually(has_restarted, "the guest has restarted", seconds=900)
+
+
+def shell(script: str, seconds: int = 900) -> str:
     """Runs a script as the guest's root, and fails if any of its commands does."""
-    with socket.create_connection((ADDRESS, SHELL_PORT), timeout=900) as connection:
+    with socket.create_connection((ADDRESS, SHELL_PORT), timeout=seconds) as connection:
         connection.sendall(f"(set -e\n{script}\n) </dev/null; echo; echo -n $?\n".encode())
         connection.shutdown(socket.SHUT_WR)
         output, _, status = connection.makefile().read().rpartition("\n")

@@ -91,9 +91,10 @@ def setUpModule():
         (WORK / f"namenode{number}.toml").write_text(
             f'{common}advertise = "{host}:9000"\ndirectory = "{WORK}/n{number}"\n'
             '[gateway]\nauth = "simple"\n[cluster]\nsession_ttl = "6s"\ndatanode_dead_after = "1h"\n'
+            '[security]\nauth = "simple"\n'
         )
         (WORK / f"datanode{number}.toml").write_text(
-            f'{common}advertise = "{host}:9866"\nvolumes = ["{WORK}/d{number}"]\n'
+            f'{common}advertise = "{host}:9866"\nvolumes = ["{WORK}/d{number}"]\n[security]\nauth = "simple"\n'
         )
         start_node("namenode", number)
         start_node("datanode", number)

@@ -17,6 +17,7 @@ mod drills;
 mod encryption;
 mod erasure;
 mod expiry;
+mod exposure;
 mod failures;
 mod fingers;
 mod guards;

@@ -296,6 +296,42 @@ async function replacing(page) {
     await question.waitFor({ state: "detached" });
     is(await content(), left, `the file after ${answer}`);
   }
+  is(await modeOf("/renamed.txt"), "600", "the mode after Replace");
+
+  const link = await page.context().newCDPSession(page);
+  const throttle = (uploadThroughput) => link.send("Network.emulateNetworkConditions", { offline: false, latency: 0, downloadThroughput: -1, uploadThroughput });
+  await page.locator("input[type=file]").setInputFiles({ name: "renamed.txt", mimeType: "text/plain", buffer: Buffer.alloc(8 << 20) });
+  await question.waitFor();
+  await throttle(20000);
+  await question.getByRole("button", { name: "Replace" }).click();
+  await question.getByRole("progressbar").waitFor();
+  await Promise.all([page.waitForEvent("requestfailed"), question.getByRole("button", { name: "Cancel" }).click()]);
+  await throttle(-1);
+  is(await content(), "new text", "the file after a cancelled upload");
+}
+
+const webhdfs = (method, path, query) => fetch(`${settings.base}/webhdfs/v1${path}?user.name=root&${query}`, { method });
+const modeOf = async (path) => (await (await webhdfs("GET", path, "op=GETFILESTATUS")).json()).FileStatus.permission;
+
+async function refusals() {
+  await webhdfs("PUT", "/owned/a/b/c", "op=MKDIRS");
+  await webhdfs("PUT", "/owned", "op=SETOWNER&owner=daemon");
+  const page = await open();
+  await page.addInitScript(() => { if (location.protocol !== "about:") localStorage.setItem("cairn.user", "daemon"); });
+  await go(page, "#/files/");
+  await act(page, "owned", "Permissions …");
+  for (const [mode, owner, cause] of [["", "daemon", "octal digits"], ["777", "root", /not permitted|denied/]]) {
+    await page.getByLabel("Mode (octal)").fill(mode);
+    await page.getByLabel("Owner").fill(owner);
+    await page.getByRole("button", { name: "Change" }).click();
+    await reads(page.getByRole("dialog").getByRole("alert"), cause);
+    is(await modeOf("/owned"), "755", "the mode after a refusal");
+  }
+  await page.keyboard.press("Escape");
+  await act(page, "owned", "Delete …");
+  await page.getByText("(3 entries)").waitFor();
+  await page.context().close();
+  await webhdfs("DELETE", "/owned", "op=DELETE&recursive=true");
 }
 
 // Replicas move while all datanodes live: the page follows, with one look for many overviews and none at the content.
@@ -544,7 +580,7 @@ async function frontPage() {
 try {
   const page = await open({ colorScheme: "light" });
   await overview(page);
-  for (const step of [facts, clients, troubles, maintenance, files, replacing, moves, tokens, directories, trash, space, snapshots, traffic, keyboard, description]) await step(page);
+  for (const step of [facts, clients, troubles, maintenance, files, replacing, moves, tokens, directories, trash, space, snapshots, traffic, keyboard, description, refusals]) await step(page);
   await looks();
   await others(page);
   await loss(page);

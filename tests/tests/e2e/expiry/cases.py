@@ -91,7 +91,7 @@ def a_run_of_many_pages_is_restored_as_one() -> None:
     dfs("expire set --after 2d /s")
     assert "deleted 0 names" in dfs("expire run")
     advance(3)
-    assert "would delete 1100 names" in (said := dfs("expire run -n")), said[-300:]
+    eventually(lambda: "would delete 1100 names" in dfs("expire run -n"), "the cluster has measured the days")
     assert "deleted 1100 names" in dfs("expire run")
     dfs("trash restore /s")
     assert below("/s") == before

@@ -70,6 +70,7 @@ scenarios! {
     sharing::a_form_stores_its_file_and_fields(SMALL);
     sharing::a_refused_form_leaves_the_old_object(SMALL);
     sharing::default_presigned_urls_work(SMALL, "s3cmd");
+    sharing::a_replacement_admits_no_new_reader(SMALL);
     sharing::nothing_is_published_by_default(SMALL);
     undo::objects_go_to_the_trash_and_parts_do_not(SMALL);
     undo::a_completion_needs_no_quota_beyond_its_parts(SMALL);

@@ -179,8 +179,9 @@ def default_presigned_urls_work():
     assert send("PUT", url("upload_part", UploadId=Upload(s3, key).id, PartNumber=1), body=b"part") == b""
     assert b"<Tagging" in send("GET", url("get_object_tagging"))
     for operation in ["list_objects", "list_objects_v2"]:
-        listing = send("GET", s3.generate_presigned_url(operation, {"Bucket": BUCKET}))
-        assert "<Contents>" in str(listing), (operation, listing)
+        listing = {"ClientMethod": operation, "Params": {"Bucket": BUCKET}}
+        assert send("GET", s3.generate_presigned_url(**listing)) == "AccessDenied"
+        assert b"<Contents>" in send("GET", client(signature_version="s3v4").generate_presigned_url(**listing))
 
     assert send("GET", url("get_object", -5)) == "AccessDenied"
     for request in [
@@ -194,6 +195,37 @@ def default_presigned_urls_work():
         ("PUT", url("put_object") + f"&X-Amz-Copy-Source={BUCKET}/other"),
     ]:
         assert send(*request) == "SignatureDoesNotMatch", request
+
+
+def a_replacement_admits_no_new_reader():
+    s3, other = client(), client(key="2001")
+    dfs("chmod", "755", f"/buckets/{BUCKET}")
+    put(s3, "source", b"open")
+
+    def multipart(key, **more):
+        upload = Upload(s3, key, **more)
+        upload.complete([upload.send(1, b"new")])
+
+    def copy(key, source="source", **more):
+        s3.copy_object(Bucket=BUCKET, Key=key, CopySource=f"{BUCKET}/{source}", **more)
+
+    writers = [lambda key, **more: put(s3, key, b"new", **more), multipart, copy]
+    writers.append(lambda key, **more: copy(key, key, MetadataDirective="REPLACE", **more))
+    for write in writers:
+        put(s3, "k", b"old")
+        dfs("chmod", "600", f"/buckets/{BUCKET}/k")
+        dfs("setfacl", "-m", "u:2003:r", f"/buckets/{BUCKET}/k")
+        before = dfs("getfacl", f"/buckets/{BUCKET}/k")
+        write("k")
+        assert (outcome(get, other, "k"), dfs("getfacl", f"/buckets/{BUCKET}/k")) == ("AccessDenied", before)
+        dfs("chmod", "644", f"/buckets/{BUCKET}/k")
+        assert outcome(get, other, "k") == "ok"
+        write("k", ACL="private")
+        assert outcome(get, other, "k") == outcome(get, client(key="2003"), "k") == "AccessDenied"
+
+    s3.put_object_acl(Bucket=BUCKET, Key="source", ACL="private")
+    assert outcome(get, other, "source") == "AccessDenied"
+    assert outcome(s3.put_bucket_acl, Bucket=BUCKET, ACL="private") == "InvalidRequest"
 
 
 def nothing_is_published_by_default():
