@@ -51,6 +51,19 @@ class Cluster(contextlib.ExitStack):
             for line in re.findall(r"^ *export .*", log.read_text(), re.MULTILINE):
                 self.env.update(re.findall(r"(\w+)=(\S+)", line))
 
+    def open_to_other_hosts(self) -> None:
+        """Restarts the nodes of `dfs up`, which serve only their own machine, without authentication."""
+        self.stop()
+        for config in sorted(self.state.glob("config/*node-*.toml")):
+            role = config.stem.split("-")[0]
+            process = self._start_open(role, config)
+            (self.state / "pids" / config.stem).write_text(str(process.pid))
+            if role == "datanode":
+                self.datanodes.append(process)
+            else:
+                self.process = process
+        self._wait_for_datanodes()
+
     def stop(self) -> None:
         """Gives `dfs up` time to stop the processes that it started, and keeps the data."""
         if self.process.returncode is None:
@@ -106,6 +119,12 @@ class Cluster(contextlib.ExitStack):
     ) -> subprocess.Popen[bytes]:
         config = self.root / f"{role}-{address.split(':')[1]}.toml"
         config.write_text(f'listen = "{address}"\nadvertise = "{address}"\n{settings}\n')
+        return self._start_open(role, config, wrapper)
+
+    def _start_open(
+        self, role: str, config: Path, wrapper: processes.Command = ()
+    ) -> subprocess.Popen[bytes]:
+        config.write_text(config.read_text() + '[security]\nauth = "simple"\n')
         process = processes.start(
             [*wrapper, self.program, role, "--config", config], self._logs / f"{config.stem}.log"
         )

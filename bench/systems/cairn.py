@@ -40,6 +40,7 @@ class Cairn(System):
     def _start_nodes(self) -> None:
         ports = [f"--http={HTTP_PORT}", f"--hdfs={_HDFS_PORT}", f"--s3={_S3_PORT}"]
         self._cluster.up("--processes", f"--namenodes={self.namenodes}", "--datanodes=3", *ports)
+        self._cluster.open_to_other_hosts()
 
     def stop(self) -> None:
         with self._cluster:
