@@ -315,6 +315,10 @@ fn is_another_program(code: ErrorCode) -> bool {
 /// Something accepts connections there, and is no namenode that answers.
 fn no_namenode(asked: &str, error: Error) -> anyhow::Error {
     let why = match error.code() {
+        // The agent has failed, and no namenode was asked.
+        _ if error.to_string().contains("this machine's agent") => {
+            return anyhow!(Unreachable(error.cause().to_string()));
+        }
         ErrorCode::NotSupported => "is a datanode; use the address of a namenode",
         ErrorCode::Malformed | ErrorCode::VersionMismatch => {
             "is not the port of a namenode of this version; it may be an HTTP port or another program's"

@@ -51,7 +51,7 @@ def enable_the_other_units() -> None:
 def every_unit_works(name: str) -> None:
     wait_for(f"systemctl is-active {' '.join(SERVICES)} && dfs cat /data/kept && mountpoint /mnt/cairn")
     guest.shell(f"sudo -u ada sh -c 'echo {name} >/mnt/cairn/tmp/{name}'; dfs touch /data/{name}")
-    assert guest.shell(f"sudo -u ada dfs cat /tmp/{name}") == name
+    assert guest.shell(f"sudo -u ada dfs cat /tmp/{name} 2>/dev/null") == name
     wait_for(f"dfs test -e /copy/{name}")
     for job in JOBS:
         guest.shell(f"systemctl is-active {job}.timer; systemctl start {job} || ! journalctl -u {job}")
@@ -84,7 +84,8 @@ def the_backup_guide_recovers_the_cluster() -> None:
     guest.shell("systemctl stop adopt; systemctl start cairn-datanode")
     wait_for("dfs fsck")
     wait_for(block("backup", "end-recovery"))
-    assert guest.shell("echo new | sudo -u ada dfs put - /tmp/new; dfs cat /tmp/new /data/kept") == "new\nkept"
+    guest.shell("dfs admin rotate-ca; echo new | sudo -u ada dfs put - /tmp/new")
+    assert guest.shell("dfs cat /tmp/new /data/kept 2>/dev/null") == "new\nkept"
 
 
 def main() -> None:

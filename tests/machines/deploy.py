@@ -74,6 +74,10 @@ def users_need_no_token():
     program = "import cairnfs; print(cairnfs.CairnFileSystem().cat('/user/ada/private/secret'))"
     assert client.ada(f'PYTHONPATH={WORK}/python python3 -c "{program}"') == "b'secret\\n'\n"
 
+    step("a token of the superuser's issue outlasts that user's own")
+    node1.root("dfs token issue ada --lifetime 720h --out /var/lib/ada.token; dfs token revoke --user root")
+    assert "uid 4001" in node1.root("dfs --token-file /var/lib/ada.token token whoami")
+
     step("the console's link signs its user in once")
     url, code = client.ada("dfs console").strip().split("#code=")
     curl = "curl -sSf --cacert /var/lib/cairn-machine/ca.pem"
@@ -111,11 +115,26 @@ def others_get_nothing(token):
     for role in "--namenode", "--datanode", "--client --superuser":
         stranger.refuses("root", f"dfs join node1 {role}", "does not permit", input=of_clients)
 
+    step("a clone gets a key of its own, and a machine that joins with fewer roles loses the others")
+    stranger.root(f"cp -a {client.directory}/own/var/lib/cairn-machine /var/lib")
+    stranger.type([f"sudo {join} --superuser", "sudo systemctl enable --now cairn-agent"], token)
+    assert {"client", "stranger"} <= {it.split()[1] for it in node1.root("dfs admin machine ls").splitlines()}
+    stranger.root(f"dfs {read}; dfs token issue root --out /var/lib/root.token")
+    stranger.root(join, input=of_clients)
+    stranger.refuses("root", f"dfs {read}", "Permission denied")
+    stranger.refuses("root", f"dfs --token-file /var/lib/root.token {read}", "revoked")
+
     step("a machine that is removed loses its access")
-    stranger.type([f"sudo {join}", "sudo systemctl enable --now cairn-agent"], of_clients)
     assert stranger.ada(f"dfs {read}") == "secret\n"
     node2.root("dfs admin machine rm stranger")
     stranger.refuses("ada", f"dfs {read}", "removed")
+    stranger.power_off()
+    stranger.refuses("ada", f"dfs {read}", "systemctl status cairn-agent")
+
+    step("a node with data does not join another cluster")
+    stranger.root("rm -r /var/lib/cairn-machine")
+    foreign = token_in(stranger.type(["sudo dfs setup", "sudo systemctl enable --now cairn-namenode"]))
+    node3.refuses("root", "dfs join stranger", "another cluster", input=foreign)
     stranger.power_off()
     node2.refuses("root", "dfs admin machine rm node3", "dfs namenode remove")
 

@@ -323,7 +323,7 @@ fn every_code_has_one_entry_in_the_guide_and_an_alert() {
     let alerted: std::collections::BTreeSet<_> = selectors.flat_map(|it| it.split('|')).collect();
     let serious = Code::ALL
         .iter()
-        .filter(|it| it.severity() > Severity::Notice);
+        .filter(|it| it.severity() > Severity::Notice || it.name() == "cluster-open");
     assert_eq!(alerted, serious.map(|it| it.name()).collect());
 }
 

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `exception`, `token`, `checksum` | exceptions, the format of delegation tokens, MD5-of-CRC checksums |
 //! | `crc` | the CRCs that a file was written with |
+//! | `shared_keys` | the keys that all gateways share |
 //! | `user` | the user that operations act for |
 //! | `reserved` | paths below `/.reserved` |
 //! | `space` | refusals on a full cluster |
@@ -28,6 +29,7 @@ pub(crate) mod policies;
 mod quota;
 mod replication;
 mod reserved;
+pub(crate) mod shared_keys;
 pub(crate) mod snapshot_diff;
 pub(crate) mod snapshots;
 mod space;

@@ -11,6 +11,7 @@ use super::sasl::SecurityLayer;
 use super::sasl::digest::Challenge;
 use super::sasl::digest_layer::DigestLayer;
 use super::{rpc, transfer};
+use crate::hadoop::shared_keys::SharedKey;
 use crate::hadoop::token;
 
 /// Panics only if a parser does, or if the bytes pass for a credential.

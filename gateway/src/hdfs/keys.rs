@@ -8,24 +8,14 @@
 //! ```
 
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
 use prost::Message;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use ring::hmac::{self, HMAC_SHA256};
-use tokio::time::Instant;
 
 use super::messages::security::{BlockAccess, EncryptionKey, SealedIdentifier};
 use super::sasl::{digest, random};
-use crate::hadoop::{Exception, Refusal, Result};
-use crate::request::Shared;
-
-/// How long the keys are used before they are fetched again.
-const KEYS_TTL: Duration = Duration::from_secs(60);
-
-/// The same when a client names an unknown key, which anyone can do.
-const UNKNOWN_KEY_TTL: Duration = Duration::from_secs(1);
+use crate::hadoop::shared_keys::SharedKey;
 
 /// One of the cluster's block keys, with a subkey for each purpose.
 pub(super) struct Key {
@@ -35,8 +25,12 @@ pub(super) struct Key {
     encryption: hmac::Key,
 }
 
-impl Key {
-    pub(super) fn new(id: u32, secret: &[u8]) -> Self {
+impl SharedKey for Key {
+    fn id(&self) -> u32 {
+        self.id
+    }
+
+    fn new(id: u32, secret: &[u8]) -> Self {
         let secret = hmac::Key::new(HMAC_SHA256, secret);
         let derive = |purpose: &str| hmac::sign(&secret, purpose.as_bytes());
         let sealing = UnboundKey::new(&AES_256_GCM, derive("cairn block identifier").as_ref());
@@ -47,7 +41,9 @@ impl Key {
             encryption: hmac::Key::new(HMAC_SHA256, derive("cairn data encryption").as_ref()),
         }
     }
+}
 
+impl Key {
     /// The id of the key that sealed an identifier.
     pub(super) fn id_in(identifier: &[u8]) -> Option<u32> {
         Some(SealedIdentifier::decode(identifier).ok()?.key_id)
@@ -106,71 +102,9 @@ impl Key {
     }
 }
 
-/// The keys, of which the first seals, and when they were fetched.
-type KeyList = (Vec<Arc<Key>>, Instant);
-
-#[derive(Default)]
-pub(super) struct KeyCache {
-    keys: Mutex<Option<KeyList>>,
-    /// Held during a fetch, and taken before `keys`.
-    fetching: tokio::sync::Mutex<()>,
-}
-
-impl KeyCache {
-    /// The key for new tokens.
-    pub(super) async fn current(&self, shared: &Shared) -> Result<Arc<Key>> {
-        let key = self.find(shared, |_| true).await?;
-        key.ok_or_else(|| Refusal::new(Exception::Retriable, "the cluster has no block key yet"))
-    }
-
-    pub(super) async fn by_id(&self, shared: &Shared, id: u32) -> Result<Option<Arc<Key>>> {
-        self.find(shared, |key| key.id == id).await
-    }
-
-    async fn find(
-        &self,
-        shared: &Shared,
-        is_wanted: impl Fn(&Key) -> bool,
-    ) -> Result<Option<Arc<Key>>> {
-        let select = |keys: &[Arc<Key>]| keys.iter().find(|key| is_wanted(key)).cloned();
-        // Also returns whether the result is recent enough.
-        let cached = || {
-            self.lock()
-                .as_ref()
-                .map_or((None, false), |(keys, fetched_at)| {
-                    let key = select(keys);
-                    let ttl = key.as_ref().map_or(UNKNOWN_KEY_TTL, |_| KEYS_TTL);
-                    (key, fetched_at.elapsed() < ttl)
-                })
-        };
-        let _fetching = match (cached(), self.fetching.try_lock()) {
-            ((key, true), _) | ((key @ Some(_), _), Err(_)) => return Ok(key),
-            (_, Ok(guard)) => guard,
-            (_, Err(_)) => self.fetching.lock().await,
-        };
-        if let (key, true) = cached() {
-            return Ok(key);
-        }
-        let fetched = async { shared.fs().await?.block_keys().await }.await;
-        let fetched = fetched.map_err(|error| Refusal::of(&error, ""))?;
-        let keys = Vec::from_iter(
-            fetched
-                .iter()
-                .map(|key| Arc::new(Key::new(key.id, &key.secret))),
-        );
-        let key = select(&keys);
-        *self.lock() = Some((keys, Instant::now()));
-        Ok(key)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Option<KeyList>> {
-        self.keys.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use super::{BlockAccess, Key};
+    use super::{BlockAccess, Key, SharedKey};
 
     #[test]
     fn a_block_token_hides_its_content_and_opens_only_unchanged() {

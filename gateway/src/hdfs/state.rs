@@ -6,9 +6,10 @@ use std::sync::Arc;
 use cairn_daemon::config::HdfsProtection;
 use cairn_protocol::fair::FairPool;
 
-use super::keys::KeyCache;
+use super::keys::Key;
 use super::rpc::Logins;
 use super::transfer::Readers;
+use crate::hadoop::shared_keys::KeyCache;
 use crate::monitor::Monitor;
 
 /// Bytes of large HDFS frames in memory at once. They are outside the gateway's budget, because a
@@ -22,7 +23,7 @@ pub(crate) struct HdfsState {
     hdfs_frames: FairPool,
     /// The same for SASL messages, which are read while the frame inside them holds its share.
     wrapped_frames: FairPool,
-    keys: KeyCache,
+    keys: KeyCache<Key>,
     logins: Logins,
 }
 
@@ -50,7 +51,7 @@ impl HdfsState {
         &self.wrapped_frames
     }
 
-    pub(super) fn keys(&self) -> &KeyCache {
+    pub(super) fn keys(&self) -> &KeyCache<Key> {
         &self.keys
     }
 

@@ -24,7 +24,7 @@ pub(crate) enum Rejection {
 }
 
 impl Rejection {
-    pub(super) fn unauthenticated(message: impl Into<String>) -> Self {
+    pub(crate) fn unauthenticated(message: impl Into<String>) -> Self {
         Self::Unauthenticated(message.into())
     }
 

@@ -49,6 +49,12 @@ impl Params {
         self.bytes(name).map(String::from_utf8_lossy)
     }
 
+    /// Replaces every value of a parameter.
+    pub(crate) fn replace(&mut self, name: &str, value: &[u8]) {
+        self.0.retain(|(found, _)| found != name);
+        self.0.push((name.to_owned(), value.to_vec()));
+    }
+
     /// Whether it is given at all, empty or not.
     pub(crate) fn has(&self, name: &str) -> bool {
         self.0.iter().any(|(found, _)| found == name)

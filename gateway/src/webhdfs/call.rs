@@ -22,7 +22,7 @@ pub(crate) type Answer = Result<Response, Refusal>;
 /// A request for an operation, understood and with a user that is believed.
 pub(crate) struct Call {
     pub(crate) shared: Arc<Shared>,
-    pub(super) brief_tokens: Arc<super::BriefTokens>,
+    pub(super) redirects: Arc<super::Redirects>,
     pub(crate) operation: Operation,
     /// The file system in the name of who asks.
     pub(crate) fs: FileSystem,

@@ -14,7 +14,7 @@
 //! | `checksum` | GETFILECHECKSUM |
 //! | `locations` | where a file's bytes are |
 //! | `cluster` | defaults, space, storage policies |
-//! | `tokens` | delegation tokens |
+//! | `tokens`, `ticket` | delegation tokens; what a redirect carries instead of a token |
 //! | `snapshots` | snapshots and their differences |
 //! | `erasure_coding` | erasure coding policies |
 //! | `absent` | refusals of storage types |
@@ -41,6 +41,7 @@ mod refusal;
 mod snapshots;
 mod stat;
 mod summary;
+mod ticket;
 mod tokens;
 mod trash_roots;
 mod upload;
@@ -70,7 +71,7 @@ use call::expect_path;
 pub(crate) use call::{Answer, Call};
 pub(crate) use operation::Operation;
 pub(crate) use redirect::Redirected;
-use tokens::BriefTokens;
+use redirect::Redirects;
 
 /// Where it begins.
 pub(crate) const PREFIX: &str = "/webhdfs/v1";
@@ -85,7 +86,7 @@ pub(crate) fn router<S>(shared: Arc<Shared>) -> Router<S> {
 }
 
 async fn serve(
-    State((shared, brief_tokens)): State<(Arc<Shared>, Arc<BriefTokens>)>,
+    State((shared, redirects)): State<(Arc<Shared>, Arc<Redirects>)>,
     request: Request,
 ) -> Response {
     let from = request.extensions().get::<ClientAddress>();
@@ -99,7 +100,7 @@ async fn serve(
         Ok(question) => {
             let has_token =
                 shared.wants_tokens() && auth::has_token(&question.parts.headers, &question.params);
-            let answered = answer(&shared, brief_tokens, question, &mut upload).await;
+            let answered = answer(&shared, redirects, question, &mut upload).await;
             answered.map_err(|refusal| {
                 if java && has_token {
                     refusal.for_java_token()
@@ -178,10 +179,11 @@ impl Question {
 /// Who asks, and then what they ask for.
 async fn answer(
     shared: &Arc<Shared>,
-    brief_tokens: Arc<BriefTokens>,
-    question: Question,
+    redirects: Arc<Redirects>,
+    mut question: Question,
     upload: &mut Upload,
 ) -> Answer {
+    ticket::redeem(shared, &redirects.keys, &mut question).await?;
     let mut who = auth::authenticate(shared, &question.parts, &question.params).await?;
     Notes::of(&question.parts.extensions).user(&who);
     admit(shared, &question, &who)?;
@@ -211,7 +213,7 @@ async fn answer(
             .extensions
             .get::<auth::Negotiated>()
             .is_some(),
-        brief_tokens,
+        redirects,
         fs: user.fs.clone(),
         shared: Arc::clone(shared),
         operation: question.operation,

@@ -11,9 +11,11 @@ use percent_encoding::{CONTROLS, utf8_percent_encode};
 use serde_json::json;
 
 use super::call::json_answer;
-use super::tokens::brief;
+use super::ticket::{self, TicketKey};
+use super::tokens::{BriefTokens, brief};
 use super::{Answer, Call, Exception, Refusal, Upload};
 use crate::datanodes::Wish;
+use crate::hadoop::shared_keys::KeyCache;
 
 const SECOND_STEP: &str = "namenoderpcaddress";
 
@@ -100,15 +102,25 @@ async fn base_url(call: &Call, holders: &[DatanodeId]) -> Result<String, Refusal
     Ok(format!("{}://{authority}", call.shared.scheme()))
 }
 
+/// What a gateway keeps in order to authenticate second steps.
+#[derive(Default)]
+pub(crate) struct Redirects {
+    pub(super) brief_tokens: BriefTokens,
+    pub(super) keys: KeyCache<TicketKey>,
+}
+
 /// Sends the client to the second step.
 pub(super) async fn to_gateway(call: &Call, holders: &[DatanodeId]) -> Answer {
     let base = base_url(call, holders).await?;
     let path = ascii(call.uri.path());
     let query = ascii(call.uri.query().unwrap_or_default());
     // Clients do not send their `Authorization` to another address. Proxies and clients log URLs,
-    // so this one gets a token for minutes, unless the client has put its own there already.
+    // so this one gets a credential for minutes, unless the client has put its own there already.
+    // A token that acts for others reaches no other gateway, and those of level 16 know no tickets.
+    let takes_ticket = !call.who.by_proxy && call.fs.feature_level() >= cairn_protocol::level::V0_6;
     let token = match call.who.caller.token.is_empty() || call.params.has("delegation") {
         true => String::new(),
+        false if takes_ticket => format!("&delegation={}", ticket::issue(call).await?),
         false => format!("&delegation={}", brief(call).await?),
     };
     let location = format!("{base}{path}?{query}&{SECOND_STEP}=cairn{token}");

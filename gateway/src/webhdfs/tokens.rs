@@ -14,7 +14,7 @@ use super::{Answer, Call, Exception, Refusal};
 use crate::hadoop::token::{LIFETIME, RENEWABLE, encode, parse_token};
 
 /// Of tokens that go into URLs; whoever is sent to another gateway goes there at once.
-const BRIEF_LIFETIME: Duration = Duration::from_secs(15 * 60);
+pub(super) const BRIEF_LIFETIME: Duration = Duration::from_secs(15 * 60);
 const BRIEF_KEPT: Duration = Duration::from_secs(10 * 60);
 const BRIEF_MAX: usize = 1024;
 
@@ -51,7 +51,7 @@ pub(super) async fn brief(call: &Call) -> Result<UserToken, Refusal> {
     let caller = &call.who.caller;
     let key = (caller.token.clone(), call.who.name.clone(), caller.uid);
     // Held while it is asked for, so that many transfers that begin at once share one.
-    let mut kept = call.brief_tokens.0.lock().await;
+    let mut kept = call.redirects.brief_tokens.0.lock().await;
     if let Some((issued_at, token)) = kept.get(&key)
         && issued_at.elapsed() < BRIEF_KEPT
     {

@@ -80,9 +80,18 @@ impl NamenodeService {
         if is_stored {
             self.group.require_leader()?;
             // Fails if another key has the same id.
-            self.machine_with_key(&authority, &machine.public_key)?;
+            let has_joined = self
+                .machine_with_key(&authority, &machine.public_key)?
+                .is_some();
             self.commit(CommandKind::SetMachine(machine.clone()))
                 .await?;
+            if has_joined && !roles.contains(Role::Superuser) {
+                let id = machine_id(&machine.public_key);
+                self.revoke_matching(|_, token| {
+                    token.bearer.uid == 0 && token.login.as_ref().is_some_and(|it| it.machine == id)
+                })
+                .await?;
+            }
             return self.enrolment(&authority, &machine, true);
         }
         if self.openness() != Openness::Open {
@@ -119,8 +128,9 @@ impl NamenodeService {
             Some(machine) => machine,
             // It was certified before the CA was stored, or after the backup of a recovery.
             None => {
-                let trusted = authority::trusted(&authority, &self.clock);
-                if shown.is_authority || find_issuer(&certificate, trusted.as_bytes()).is_none() {
+                // A removed namenode still has the key of the previous CA.
+                let current = authority.certificate.as_bytes();
+                if shown.is_authority || find_issuer(&certificate, current).is_none() {
                     return Err(refused(
                         "this cluster does not know the machine: run `sudo dfs join` again",
                     ));
@@ -186,17 +196,28 @@ impl NamenodeService {
 
     /// The id of the joined machine at the other end, if it is one. Fails if that was removed.
     pub(super) fn machine_of(&self, peer: &Peer) -> Result<Option<u64>, RpcError> {
-        let certificate = peer
+        let Some(id) = peer
             .certificate
             .as_ref()
-            .filter(|_| peer.proof.certifies(Role::Machine));
-        let Some(id) = certificate.map(|it| it.machine()) else {
+            .map(|it| it.machine())
+            .filter(|_| self.is_joined())
+        else {
             return Ok(None);
         };
-        match self.machine(id)? {
-            Some(machine) if machine.is_removed => Err(removed()),
-            _ => Ok(Some(id)),
+        let recorded = match self.machine(id)? {
+            Some(machine) if machine.is_removed => return Err(removed()),
+            machine => Roles::from_bits(machine.map_or(0, |it| it.description.roles)),
+        };
+        let exceeds_record = Role::ALL
+            .into_iter()
+            .any(|it| peer.proof.certifies(it) && !recorded.contains(it));
+        if exceeds_record && self.trusts_previous_authority()? {
+            // A member that lags may not have the record yet.
+            let message =
+                "the CA is being replaced, and this certificate is not that of a joined machine";
+            return Err(RpcError::new(ErrorCode::Unavailable, message));
         }
+        Ok(peer.proof.certifies(Role::Machine).then_some(id))
     }
 
     pub(super) async fn list_machines(

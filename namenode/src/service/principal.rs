@@ -187,6 +187,14 @@ impl NamenodeService {
         })
     }
 
+    /// Whether this is the token of root on a namenode's machine.
+    pub(super) fn is_root_of_namenode(&self, token: &UserTokenRecord) -> Result<bool, RpcError> {
+        let id = token.login.as_ref().map_or(0, |it| it.machine);
+        let machine = self.machine(id)?.filter(|_| token.bearer.uid == 0);
+        Ok(machine
+            .is_some_and(|it| Roles::from_bits(it.description.roles).contains(Role::Namenode)))
+    }
+
     /// Fails unless the caller could read the cluster's secrets anyway. A token that can be revoked
     /// is not enough, except that of root on a namenode's machine.
     pub(super) async fn require_operator(
@@ -199,13 +207,7 @@ impl NamenodeService {
             Principal::Believed => !self.is_joined(),
             Principal::Operator => true,
             Principal::Local(_) | Principal::Node => false,
-            Principal::User(_, token) => {
-                let id = token.login.as_ref().map_or(0, |it| it.machine);
-                let machine = self.machine(id)?.filter(|_| token.bearer.uid == 0);
-                machine.is_some_and(|it| {
-                    Roles::from_bits(it.description.roles).contains(Role::Namenode)
-                })
-            }
+            Principal::User(_, token) => self.is_root_of_namenode(token)?,
         };
         if !is_operator {
             let message = format!(

@@ -108,6 +108,13 @@ impl NamenodeService {
         Ok(stored.filter(|it| lineage.is_none_or(|own| own == it.authority.lineage)))
     }
 
+    pub(super) fn trusts_previous_authority(&self) -> Result<bool, RpcError> {
+        let now_ms = authority::now_ms(&self.clock);
+        Ok(self
+            .security_record()?
+            .is_some_and(|it| now_ms < it.authority.previous_until_ms))
+    }
+
     /// The cluster's CA, and whether it is stored yet.
     pub(super) fn authority(&self) -> Result<(ClusterAuthority, bool), RpcError> {
         if !self.is_joined() {

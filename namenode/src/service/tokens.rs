@@ -106,7 +106,18 @@ impl NamenodeService {
             TokenKind::Plain | TokenKind::S3Key => None,
         };
         let (mut parent, mut real_user, mut outlives_parent) = (0, String::new(), false);
-        if let Some((id, shown)) = shown {
+        // Root on a namenode's machine is an operator, whose tokens depend on no other.
+        if let Some((id, shown)) = shown
+            && !(uid == 0 && self.is_root_of_namenode(&shown)?)
+        {
+            // One user can have thousands of subordinate uids.
+            if shown.login.as_ref().is_some_and(|it| it.machine != 0)
+                && shown.user == uid.to_string()
+            {
+                let message =
+                    format!("uid {uid} has no account on its machine, so it cannot issue tokens");
+                return Err(RpcError::new(ErrorCode::NotPermitted, message));
+            }
             parent = id;
             real_user = shown.real_user;
             // A job must not end when its user logs out.

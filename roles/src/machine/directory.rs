@@ -23,6 +23,10 @@ pub(super) fn key(machine: &MachineDirectory) -> anyhow::Result<String> {
     read(&machine.key())
 }
 
+pub(super) fn store_key(machine: &MachineDirectory, key: &str) -> anyhow::Result<()> {
+    write_key(&machine.key(), key)
+}
+
 pub(super) fn read(path: &Path) -> anyhow::Result<String> {
     fs::read_to_string(path).with_context(|| format!("read {}", path.display()))
 }

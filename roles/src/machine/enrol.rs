@@ -7,7 +7,7 @@ use anyhow::{Context, bail, ensure};
 use cairn_client::discovery::DEFAULT_PORT;
 use cairn_client::{ClusterConfig, LoginConnection};
 use cairn_daemon::Clock;
-use cairn_daemon::authority::{request, requested_key};
+use cairn_daemon::authority::{describe, generate_key, request, requested_key};
 use cairn_daemon::users::{NameService, UserIds};
 use cairn_namenode::authority;
 use cairn_protocol::Method;
@@ -17,13 +17,13 @@ use cairn_protocol::messages::common::Caller;
 use cairn_protocol::messages::security::{
     ClusterAuthority, Enrolment, JoinRequest, MachineDescription,
 };
-use cairn_protocol::net::{self, Openness, Tls};
+use cairn_protocol::net::{self, Openness, Role, Roles, Tls};
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 use tokio::time::timeout;
 
 use super::directory;
 use super::options::{JoinOptions, NodeOptions, RoleOptions, SetupOptions};
-use super::renewal::reachable;
+use super::renewal::{connect_for_renewal, reachable};
 use super::settings::Settings;
 
 const SERVICE_USER: &str = "cairn";
@@ -93,12 +93,11 @@ impl Machine {
 fn first_token(authority: &ClusterAuthority) -> anyhow::Result<JoinToken> {
     let any = RoleOptions {
         namenode: true,
-        datanode: true,
         ..RoleOptions::default()
     };
     Ok(authority::join_token(
         authority,
-        any.roles(),
+        any.permitted(),
         FIRST_TOKEN_LIFETIME,
         &Clock::system(),
     )?)
@@ -246,10 +245,18 @@ pub async fn join(options: JoinOptions, patience: Duration) -> anyhow::Result<()
             patience,
         )
     };
+    let old_certificate = directory::read(&machine.directory.certificate()).ok();
+    // A clone of a joined machine must not take the identity of the original.
+    let is_renamed = old_certificate
+        .is_some_and(|it| describe(it.as_bytes()).is_ok_and(|it| it.name != description.name));
+    let key = match is_renamed {
+        true => generate_key()?,
+        false => directory::key(&machine.directory)?,
+    };
     let request = JoinRequest {
         token: token.to_string(),
         machine: description,
-        request: request(&directory::key(&machine.directory)?)?,
+        request: request(&key)?,
     };
     let joined = LoginConnection::new(&config)?
         .call_internal(Method::Join, &request)
@@ -267,13 +274,35 @@ pub async fn join(options: JoinOptions, patience: Duration) -> anyhow::Result<()
             .transpose()?,
     };
     let was_running = settings.has_namenode || settings.has_datanode;
+    let was_joined = machine.directory.state_file().exists();
+    if was_running && was_joined {
+        expect_own_cluster(&machine.directory, &address).await?;
+    }
+    if is_renamed {
+        directory::store_key(&machine.directory, &key)?;
+    }
     machine.store(&enrolment, &state)?;
     let mut out = io::stdout();
+    let mut next = machine.next_command(was_running);
+    if was_joined {
+        next = format!("sudo systemctl restart cairn-agent\n    {next}");
+    }
+    let roles = Vec::from_iter(
+        Roles::from_bits(request.machine.roles)
+            .iter()
+            .map(Role::name),
+    );
     writeln!(
         out,
-        "This machine has joined. Now run:\n\n    {}",
-        machine.next_command(was_running)
+        "This machine has joined, with the roles {}. Now run:\n\n    {next}",
+        roles.join(", ")
     )?;
+    if is_renamed {
+        writeln!(
+            out,
+            "\nIt has a new name, and so a new key. Mount again, and restart programs that use the cluster."
+        )?;
+    }
     if state.openness != Openness::Closed {
         writeln!(
             out,
@@ -281,6 +310,18 @@ pub async fn join(options: JoinOptions, patience: Duration) -> anyhow::Result<()
         )?;
     }
     Ok(())
+}
+
+/// Fails unless the CA that a machine knows has certified the namenode at `address`, or a successor has.
+async fn expect_own_cluster(machine: &MachineDirectory, address: &str) -> anyhow::Result<()> {
+    let connected = connect_for_renewal(address, &directory::read(&machine.ca())?).await;
+    connected.map(drop).with_context(|| {
+        format!(
+            "this machine has a node's data, and {address} seems to belong to another cluster. If it is the same one, \
+             delete {} and join again",
+            machine.0.display()
+        )
+    })
 }
 
 /// One line of standard input, which a terminal does not echo.

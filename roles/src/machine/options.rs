@@ -45,8 +45,14 @@ impl RoleOptions {
         self.namenode || self.datanode || self.client
     }
 
+    /// The roles of a join token. That of a namenode gives all rights anyway.
+    pub fn permitted(mut self) -> Roles {
+        self.datanode |= self.namenode;
+        self.roles()
+    }
+
     /// The roles of its certificate.
-    pub fn roles(self) -> Roles {
+    pub(super) fn roles(self) -> Roles {
         let all = [
             (Role::Machine, true),
             (Role::Namenode, self.namenode),

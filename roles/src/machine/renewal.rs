@@ -9,6 +9,7 @@ use anyhow::Context;
 use cairn_client::{ClusterConfig, LoginConnection};
 use cairn_daemon::authority::describe;
 use cairn_daemon::{Clock, blocking};
+use cairn_protocol::Method;
 use cairn_protocol::config::{
     Auth, MachineDirectory, MachineState, NamenodeStep, SecuritySettings, address,
 };
@@ -18,7 +19,6 @@ use cairn_protocol::messages::login::LOGIN_ROLE;
 use cairn_protocol::messages::security::Enrolment;
 use cairn_protocol::net::{Openness, Role, Tls};
 use cairn_protocol::rpc::{Connection, ConnectionOptions, Hello};
-use cairn_protocol::{Failure, Method};
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
@@ -137,8 +137,13 @@ impl Renewal {
             (Duration::ZERO, until_overdue) => until_overdue / 4,
             (until_due, _) => until_due,
         };
+        let has = |role: Role| own.names.iter().any(|it| it == role.dns_name());
         Ok(match self.machine.state()?.openness {
+            // After a change of the CA, no machine can join until the namenodes show the new one.
+            _ if has(Role::Namenode) => limit.min(URGENT_PAUSE_MAX),
             Openness::Closed => limit,
+            // Only nodes have connections to refuse when the cluster closes.
+            Openness::ExceptNamenodes if !has(Role::Datanode) => limit,
             _ => limit.min(URGENT_PAUSE_MAX),
         })
     }
@@ -235,6 +240,17 @@ impl Renewal {
     }
 }
 
+/// A connection that shows no certificate, and accepts an expired one.
+pub(super) async fn connect_for_renewal(address: &str, ca: &str) -> anyhow::Result<Connection> {
+    let options = ConnectionOptions {
+        connect_timeout: CALL_TIMEOUT / 2,
+        tls: Some(Tls::for_renewal(ca.as_bytes())?),
+        expects: Some(Role::Namenode),
+        ..ConnectionOptions::default()
+    };
+    Ok(Connection::connect(address, Hello::new(LOGIN_ROLE, None, 0), options).await?)
+}
+
 /// The reply of the leader, or else of the namenode with the latest CA.
 async fn ask_namenodes(
     state: &MachineState,
@@ -242,15 +258,8 @@ async fn ask_namenodes(
     ca: &str,
     certificate: &str,
 ) -> anyhow::Result<(String, Enrolment)> {
-    let options = ConnectionOptions {
-        connect_timeout: CALL_TIMEOUT / 2,
-        tls: Some(Tls::for_renewal(ca.as_bytes())?),
-        expects: Some(Role::Namenode),
-        ..ConnectionOptions::default()
-    };
-    let ask = async |address: &str| -> Result<Enrolment, Failure> {
-        let connection =
-            Connection::connect(address, Hello::new(LOGIN_ROLE, None, 0), options.clone()).await?;
+    let ask = async |address: &str| -> anyhow::Result<Enrolment> {
+        let connection = connect_for_renewal(address, ca).await?;
         let (method, request) = (
             Method::RenewCertificate.into(),
             certificate.as_bytes().to_vec(),
@@ -258,7 +267,9 @@ async fn ask_namenodes(
         let reply = connection
             .call_typed(method, &request, Default::default(), CALL_TIMEOUT)
             .await;
-        reply.map(|it| it.0).map_err(|it| it.failure)
+        reply
+            .map(|it| it.0)
+            .map_err(|it| anyhow::anyhow!(it.failure.message))
     };
     let mut addresses = state.namenodes.clone();
     addresses.sort_by_key(|it| it != leader);
@@ -267,7 +278,7 @@ async fn ask_namenodes(
         match ask(&address).await {
             Ok(enrolment) if enrolment.is_recorded => return Ok((address, enrolment)),
             Ok(enrolment) => replies.push((address, enrolment)),
-            Err(failure) => failures.push(failure.message),
+            Err(error) => failures.push(error.to_string()),
         }
     }
     let latest = replies.into_iter().max_by_key(|it| it.1.generation);

@@ -25,11 +25,13 @@ fn check(role: &str, settings: &str) -> Finished {
 
 #[test]
 fn settings_that_are_right_are_told_so() {
-    assert_eq!(check("namenode", "directory = \"x\"").status, Some(0));
-    assert_eq!(
-        check("datanode", "namenodes = [\"a:1\"]\nvolumes = [\"x\"]").status,
-        Some(0)
-    );
+    for (role, settings) in [
+        ("namenode", "directory = 'x'"),
+        ("datanode", "namenodes = ['a:1']\nvolumes = ['x']"),
+    ] {
+        check(role, settings).fails(1, "dfs setup");
+        check(role, &format!("{settings}\n[security]\nauth = 'simple'")).ok();
+    }
 }
 
 #[test]
@@ -67,7 +69,7 @@ fn values_without_or_with_bad_units_are_refused() {
 #[test]
 fn settings_as_people_type_them_are_understood() {
     let settings = "\u{feff}directory = '~/namenode'\r\ncache = '1.5 GiB'\r\n[cluster]\r\n\
-        chunk_size = '128m'\r\nsession_ttl = '1m30s'\r\nroot_mode = 755\r\n";
+        chunk_size = '128m'\r\nsession_ttl = '1m30s'\r\nroot_mode = 755\r\n[security]\r\nauth = 'simple'\r\n";
     check("namenode", settings).ok();
 }
 

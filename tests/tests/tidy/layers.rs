@@ -83,7 +83,7 @@ const CRATES: &[Crate] = &[
             &["memory"],
             &["session"],
             &["rpc"],
-            &["discovery"],
+            &["agent", "discovery"],
             &["attribute_change", "background", "config"],
             // An error names its path in normal form, and checking a path can fail.
             &["error", "path"],

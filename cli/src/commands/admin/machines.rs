@@ -33,7 +33,7 @@ impl JoinToken {
             return Usage::error("say what the token permits: --namenode, --datanode or --client");
         }
         let terms = JoinTokenTerms {
-            roles: self.roles.roles().bits().into(),
+            roles: self.roles.permitted().bits().into(),
             lifetime_ms: self.lifetime.as_millis().try_into()?,
         };
         Ok(fs

@@ -80,7 +80,8 @@ impl Secure {
             if open.is_empty() {
                 return Ok(writeln!(
                     session.out,
-                    "the cluster refuses connections without TLS"
+                    "the cluster refuses connections without TLS; keys to the datanodes that were handed out while it \
+                     was open end in about 20 minutes"
                 )?);
             }
             ensure!(

@@ -12,7 +12,8 @@ use crate::store::records::UserTokenRecord;
 use crate::store::{TOKENS_OF_USER, Txn, USER_TOKENS};
 
 /// Most tokens at a time.
-const TOKENS_MAX: u64 = 100_000;
+const TOKENS_MAX: u64 = 1_000_000;
+const TOKENS_MAX_BELOW_LEVEL_17: u64 = 100_000;
 
 /// Most tokens of one user at a time. The superuser's are not counted.
 pub(crate) const TOKENS_OF_USER_MAX: usize = 1_000;
@@ -61,7 +62,13 @@ pub(super) fn apply(
         Some(_) if !cmd.is_s3_key => LOGIN_RESERVE,
         _ => 0,
     };
-    if let Some(full) = full(txn, uid, TOKENS_OF_USER_MAX + reserve)? {
+    let cluster_max = match (ctx.stamp.level >= cairn_protocol::level::V0_6, uid) {
+        (false, _) => TOKENS_MAX_BELOW_LEVEL_17,
+        // The superuser must be able to log in and revoke some.
+        (true, 0) => TOKENS_MAX + reserve as u64,
+        (true, _) => TOKENS_MAX,
+    };
+    if let Some(full) = full(txn, uid, cluster_max, TOKENS_OF_USER_MAX + reserve)? {
         return Ok(full);
     }
     let cluster = txn.cluster_mut();
@@ -116,9 +123,14 @@ fn end_of_parent(txn: &Txn, parent: u64) -> Result<u64, OpError> {
 }
 
 /// The refusal if there is no room. It is no error: what was removed would come back.
-fn full(txn: &Txn, uid: u32, user_max: usize) -> Result<Option<Outcome>, OpError> {
-    let message = if txn.cluster().user_token_count >= TOKENS_MAX {
-        format!("{TOKENS_MAX} tokens exist, no more are allowed")
+fn full(
+    txn: &Txn,
+    uid: u32,
+    cluster_max: u64,
+    user_max: usize,
+) -> Result<Option<Outcome>, OpError> {
+    let message = if txn.cluster().user_token_count >= cluster_max {
+        format!("{cluster_max} tokens exist, no more are allowed")
     } else if uid != 0 && TOKENS_OF_USER.page(txn, uid, 0, user_max)?.len() == user_max {
         format!("user {uid} has {user_max} tokens, no more are allowed")
     } else {

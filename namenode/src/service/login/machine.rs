@@ -5,7 +5,7 @@ use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::common::Caller;
 use cairn_protocol::messages::login::LoginGrant;
 use cairn_protocol::messages::security::LocalUser;
-use cairn_protocol::net::Role;
+use cairn_protocol::net::{Role, Roles};
 use cairn_protocol::rpc::{Peer, RpcError};
 
 use super::token::RETENTION_MS;
@@ -74,7 +74,12 @@ impl NamenodeService {
                 "the namenodes have not stored the cluster's CA yet",
             ));
         };
-        let LocalUser { name, ids } = match peer.proof.certifies(Role::Superuser) {
+        // A certificate stays valid after its machine has joined again with fewer roles.
+        self.group.linearize().await?;
+        let is_superuser = peer.proof.certifies(Role::Superuser)
+            && (self.machine(machine)?)
+                .is_none_or(|it| Roles::from_bits(it.description.roles).contains(Role::Superuser));
+        let LocalUser { name, ids } = match is_superuser {
             true => user,
             false => without_root(user),
         };
@@ -89,7 +94,6 @@ impl NamenodeService {
         let _issuing = locks[(machine ^ u64::from(bearer.uid)) as usize % locks.len()]
             .lock()
             .await;
-        self.group.linearize().await?;
         let now_ms = grants::cluster_time_ms(self.group.clock(), &self.founded_cluster()?);
         let (store, uid) = (self.group.state().store(), bearer.uid);
         let search = move || find(&store.snapshot(), (machine, uid), extends, now_ms);

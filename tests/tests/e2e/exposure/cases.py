@@ -132,6 +132,8 @@ def a_secured_cluster_shows_no_path_and_no_lasting_token():
     request = [*trusting, "-H", f"Authorization: Bearer {token}", f"{web}/webhdfs/v1/public?op=OPEN"]
     location = curl("-w%{redirect_url}", *request)
     assert token not in location and curl(*trusting, location) == "data"
+    for changed in ("/public", "/board"), ("op=OPEN", "op=GETDELEGATIONTOKEN"):
+        assert status_of(*trusting, location.replace(*changed)) == "401", changed
 
     for scheme in "http", "https":
         for method in "GET", "OPTIONS":
