@@ -57,7 +57,7 @@ def every_unit_works(name: str) -> None:
         guest.shell(f"systemctl is-active {job}.timer; systemctl start {job} || ! journalctl -u {job}")
     listing = guest.shell("env $(cat /etc/cairn/backups/nightly.env) restic ls latest --no-cache")
     assert f"/{name}" in listing, listing
-    assert not guest.shell("systemctl --failed --no-legend 'cairn-*'")
+    assert not guest.shell("systemctl list-units --failed --no-legend 'cairn-*'")
 
 
 def the_upgrade_guide_restarts_the_nodes() -> None:

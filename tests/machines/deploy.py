@@ -148,7 +148,9 @@ def credentials_renew_themselves():
     dead.power_off()
     survivor = next(it for it in nodes if it is not dead)
     survivor.root("dfs admin rotate-ca")
-    eventually(lambda: old_authority not in client.root("cat /var/lib/cairn-machine/ca.pem"), "the old CA goes")
+    eventually(
+        lambda: old_authority not in client.root("cat /var/lib/cairn-machine/ca.pem"), "the old CA goes"
+    )
 
     step("that node has been off beyond its certificate's life, and returns with its data")
     assert has_expired(dead)
@@ -212,7 +214,7 @@ def the_power_fails():
     step("all machines are off until every certificate has expired; they come back")
     for machine in machines:
         machine.power_off()
-    eventually(lambda: all(map(has_expired, machines)), "all certificates have expired")
+    eventually(lambda: all(map(has_expired, [*nodes, client])), "all certificates have expired")
     for node in nodes:
         node.restart(*NODE_UNITS)
     client.restart("cairn-agent")

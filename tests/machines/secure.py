@@ -30,7 +30,9 @@ step("the last release, with the settings that its package had")
 for machine in machines:
     machine.install(RELEASED)
     for role in "cluster", "namenode", "datanode":
-        text = run("git", "-C", REPOSITORY, "show", f"{RELEASED.parent.name}:deploy/config/{role}.toml").stdout
+        text = run(
+            "git", "-C", REPOSITORY, "show", f"{RELEASED.parent.name}:deploy/config/{role}.toml"
+        ).stdout
         text = re.sub("(?m)^namenodes = .*", NAMENODES, text)
         text = re.sub("(?m)^# advertise = .*", f'advertise = "{machine.name}:9000"', text)
         machine.root(f"cat >/etc/cairn/{role}.toml", input=text)
@@ -42,7 +44,10 @@ for node in nodes:
 node1.root("dfs mkdir -m 1777 /tmp")
 client.root("dfs mount --log /var/log/mount.log /mnt")
 client.ada("mkdir cairn && dfs mount --log mount.log cairn")
-loads = {"shared": Load(client, "bob", "/mnt/tmp/shared"), "own": Load(client, "ada", "/home/ada/cairn/tmp/own")}
+loads = {
+    "shared": Load(client, "bob", "/mnt/tmp/shared"),
+    "own": Load(client, "ada", "/home/ada/cairn/tmp/own"),
+}
 commands = Repeated(node3, "ada", "echo $$ | dfs put - /tmp/ada-$$ && test $(dfs cat /tmp/ada-$$) = $$")
 
 step("a mount dies with closed files in its journal")

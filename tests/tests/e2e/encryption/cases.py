@@ -211,7 +211,7 @@ def mounts_mirrors_and_s3_follow_the_requirement():
     ]:
         assert s3_error(s3.put_object, **key, **refused) == "NotImplemented"
 
-    dfs.datanode(Disk("late", encrypted=False).directory)
+    dfs.datanode(Disk("added", encrypted=False).directory)
     eventually(lambda: "ServerSideEncryption" not in s3.head_object(**key))
 
     dfs("admin encryption lift")

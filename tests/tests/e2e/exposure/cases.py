@@ -94,7 +94,7 @@ def another_local_user_acts_only_as_that_user():
     Path("foreign.toml").write_text(f"{settings}http = ''\nreserve = '64 MiB'")
     command = [*OTHER, f"/proc/self/fd/{PROGRAM}", "datanode", "--config", "foreign.toml"]
     start(*command, pass_fds=[PROGRAM], log="foreign.log")
-    eventually(lambda: "uid 2002" in Path("foreign.log").read_text(), "the datanode is refused")
+    eventually(lambda: "Not authenticated" in Path("foreign.log").read_text(), "the datanode is refused")
     assert len(json.loads(dfs("status --json"))["datanodes"]) == 3
 
 
@@ -105,7 +105,9 @@ def a_node_is_open_only_if_its_settings_say_so():
     assert check("http = ''").returncode == 0
     everywhere = {"address": "0.0.0.0:9000"}
     refused("dfs setup", check("http = ''", "advertise = '127.0.0.1:9000'", **everywhere))
-    assert check("advertise = '127.0.0.1:9000'", "[security]", "auth = 'simple'", **everywhere).returncode == 0
+    assert (
+        check("advertise = '127.0.0.1:9000'", "[security]", "auth = 'simple'", **everywhere).returncode == 0
+    )
     security = certificates()
     for auth in "", "auth = 'simple'":
         refused("auth", check("http = ''", *security, auth))
@@ -122,7 +124,7 @@ def a_secured_cluster_shows_no_path_and_no_lasting_token():
     dfs("mkdir -p -m 700 /board/takeover")
     for command in "init", "run":
         dfs(f"mirror {command} cairn:/board/takeover cairn:/board/hidden")
-    eventually(lambda: 'inode' in curl(*trusting, f"{web}/metrics").partition("mirror_")[2])
+    eventually(lambda: "inode" in curl(*trusting, f"{web}/metrics").partition("mirror_")[2])
     assert "/board/hidden" in dfs("status --json")
     for page in "api/v1/status", "api/v1/overview", "metrics", "jmx":
         assert "/board" not in curl(*trusting, f"{web}/{page}"), page

@@ -181,7 +181,9 @@ def default_presigned_urls_work():
     for operation in ["list_objects", "list_objects_v2"]:
         listing = {"ClientMethod": operation, "Params": {"Bucket": BUCKET}}
         assert send("GET", s3.generate_presigned_url(**listing)) == "AccessDenied"
-        assert b"<Contents>" in send("GET", client(signature_version="s3v4").generate_presigned_url(**listing))
+        assert b"<Contents>" in send(
+            "GET", client(signature_version="s3v4").generate_presigned_url(**listing)
+        )
 
     assert send("GET", url("get_object", -5)) == "AccessDenied"
     for request in [
