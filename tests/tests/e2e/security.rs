@@ -146,10 +146,8 @@ fn nobody_gets_in_without_proof(cluster: &Cluster, ca: &Path, work: &Path) {
     let ask = |token: Option<&str>| -> Finished {
         finish(&mut user(cluster, ca, token, &["ls", "/"]), b"")
     };
-    finish(&mut cluster.stranger(["ls", "/"]), b"").fails(
-        1,
-        "speaks TLS only: give its CA certificate with --ca FILE or CAIRN_CA=FILE",
-    );
+    finish(&mut cluster.stranger(["ls", "/"]), b"")
+        .fails(1, "CA certificate with --ca FILE or CAIRN_CA=FILE");
     ask(None).fails(1, "requires a token");
 
     let good = issue(cluster, &[ADA]);

@@ -1,7 +1,7 @@
 """One user stalls many requests while another works, on nodes with little memory."""
 
-import base64
 import fcntl
+import hashlib
 import hmac
 import http.client
 import json
@@ -18,7 +18,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
-from urllib.parse import quote, urlsplit
+from urllib.parse import urlencode, urlsplit
 
 import cairn_rig as rig
 import hadoop_wire as wire
@@ -37,7 +37,7 @@ Request = tuple[int, bytes]
 
 def fetch(method: str, url: Url, body: bytes | None = None, kind: str = "") -> bytes:
     connection = http.client.HTTPConnection("127.0.0.1", url[0], timeout=120)
-    connection.request(method, url[1], body, {"Content-Type": kind} if kind else {})
+    connection.request(method, url[1], body, {"Host": "127.0.0.1"} | ({"Content-Type": kind} if kind else {}))
     with connection.getresponse() as response:
         content = response.read()
     connection.close()
@@ -152,11 +152,19 @@ class Cluster(unittest.TestCase):
     def api(self, user: str, route: str, name: str = "") -> Url:
         return self.http, f"/api/v1/{route}?user.name={user}&path={TOP}/{name}"
 
-    def s3(self, user: str, method: str, key: str, query: str = "") -> Url:
-        expires = int(time.time()) + 3600
-        digest = hmac.digest(SECRET.encode(), f"{method}\n\n\n{expires}\n/top/{key}".encode(), "sha1")
-        signature = f"AWSAccessKeyId={user}&Expires={expires}&Signature={quote(base64.b64encode(digest), '')}"
-        return self.s3_port, f"/top/{key}?{signature}{query}"
+    def s3(self, user: str, method: str, key: str, **parameters: str) -> Url:
+        """A link with Signature Version 4."""
+        now = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
+        scope = f"{now[:8]}/us-east-1/s3/aws4_request"
+        terms = {"Algorithm": "AWS4-HMAC-SHA256", "Credential": f"{user}/{scope}", "Date": now}
+        terms |= {"Expires": "3600", "SignedHeaders": "host"}
+        query = urlencode(sorted((parameters | {f"X-Amz-{name}": it for name, it in terms.items()}).items()))
+        request = f"{method}\n/top/{key}\n{query}\nhost:127.0.0.1\n\nhost\nUNSIGNED-PAYLOAD"
+        signed = f"AWS4-HMAC-SHA256\n{now}\n{scope}\n{hashlib.sha256(request.encode()).hexdigest()}"
+        signature = f"AWS4{SECRET}".encode()
+        for part in *scope.split("/"), signed:
+            signature = hmac.digest(signature, part.encode(), "sha256")
+        return self.s3_port, f"/top/{key}?{query}&X-Amz-Signature={signature.hex()}"
 
     def connect(self, held: ExitStack, port: int) -> socket.socket:
         """Small segments and buffers keep the kernel from absorbing a reply. Closing sends a reset."""
@@ -236,7 +244,7 @@ class EveryInterface(Cluster):
         self.assertIn(b"hadoop", rpc.call("getListing", {1: path})[1])
         self.assertIn(b"hadoop", fetch("GET", self.webhdfs(OTHER, name, "LISTSTATUS")))
         self.assertIn(b"hadoop", fetch("GET", self.api(OTHER, "files", name)))
-        self.assertIn(b"/web", fetch("GET", self.s3(OTHER, "GET", "", f"&prefix={name}/")))
+        self.assertIn(b"/web", fetch("GET", self.s3(OTHER, "GET", "", prefix=f"{name}/")))
         for command in (
             f"{DFS} cat {path}/web | {DFS} put - {path}/native; {DFS} ls {path}",
             f"cat <{name}/native >{name}/mounted; cmp {name}/web {name}/mounted; ls {name}",
@@ -261,7 +269,7 @@ class EveryInterface(Cluster):
             "api-list": lambda _: get(api("files", "many")),
             "s3-read": lambda _: get(s3("GET", "large")),
             "s3-write": lambda it: unfinished("PUT", s3("PUT", f"object{it}")),
-            "s3-list": lambda _: get(s3("GET", "", "&prefix=many/")),
+            "s3-list": lambda _: get(s3("GET", "", prefix="many/")),
             "hdfs-read": lambda _: (self.data, read),
             "hdfs-write": lambda _: (self.data, write + struct.pack(">IH", 4 * MIB, 23) + CONTENT),
             "native-read": f"{DFS} cat {TOP}/large",

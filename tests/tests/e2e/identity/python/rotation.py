@@ -76,7 +76,7 @@ class Rotation(unittest.TestCase):
         )
 
     def test_the_ca(self):
-        create, issue = recipes("security.md", "Replace the CA")
+        create, issue = recipes("external-ca.md", "Replace the CA")
         cluster.dfs("admin", "ca", "issue", "lost", "--role=operator", "--dir", cluster.keys)
         old, new = shutil.copytree(cluster.keys, cluster.path / "old"), cluster.path / "new-ca"
         append = self.open_file("ca")
