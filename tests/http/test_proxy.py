@@ -84,7 +84,7 @@ def setUpModule():
     common = 'namenodes = ["127.0.0.1:9000"]\n'
     (WORK / "namenode.toml").write_text(
         f'{common}listen = "127.0.0.1:9000"\nadvertise = "127.0.0.1:9000"\nhttp = "127.0.0.1:9871"\n'
-        f'directory = "{WORK}/namenode"\n'
+        f'directory = "{WORK}/namenode"\n[security]\nauth = "simple"\n'
     )
     start(*SITE, DFS, "namenode", "--config", WORK / "namenode.toml", log=WORK / "namenode.log")
     eventually(lambda: dfs("namenode", "found", "127.0.0.1:9000", check=False).returncode == 0)
@@ -94,7 +94,7 @@ def setUpModule():
             f'{common}listen = "{host}:9866"\nadvertise = "{host}:9866"\nhttp = "{host}:9870"\n'
             f'host = "node{number}"\nvolumes = ["{WORK}/volume{number}"]\n{from_guide("proxy.md", "toml")}'
             f'auth = "simple"\ns3 = "{host}:9878"\ns3_secret_file = "{WORK}/secret"\n'
-            f'audit_log = "{WORK}/audit{number}"\n'
+            f'audit_log = "{WORK}/audit{number}"\n[security]\nauth = "simple"\n'
         )
         start_gateway(number)
     dfs("mkdir", "/buckets")

@@ -31,7 +31,7 @@ def dfs(*arguments, **options):
 
 
 def verdict():
-    return dfs("status", check=False).stdout.partition("\n")[0]
+    return re.sub(r" The cluster is open[^.]*\.", "", dfs("status", check=False).stdout.partition("\n")[0])
 
 
 def await_safety():
