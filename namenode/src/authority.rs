@@ -70,9 +70,16 @@ pub(crate) fn trusted(authority: &ClusterAuthority, clock: &Clock) -> String {
     }
 }
 
+/// What signs join tokens. `recovered_as` is the id of a recovered cluster, and else empty, so that a
+/// recovery does not bring back tokens that a change of the CA had ended.
+pub(crate) fn join_secret(authority: &ClusterAuthority, recovered_as: &[u8]) -> Vec<u8> {
+    [authority.key.as_bytes(), recovered_as].concat()
+}
+
 /// A token with which machines can join in these roles until `lifetime` has passed.
 pub fn join_token(
     authority: &ClusterAuthority,
+    recovered_as: &[u8],
     roles: Roles,
     lifetime: Duration,
     clock: &Clock,
@@ -81,7 +88,7 @@ pub fn join_token(
     let expires_at_ms = now_ms(clock).saturating_add(lifetime.as_millis() as u64);
     Ok(JoinToken::mint(
         own,
-        authority.key.as_bytes(),
+        &join_secret(authority, recovered_as),
         roles,
         expires_at_ms,
     ))
@@ -262,7 +269,7 @@ mod tests {
         let second = successor(first.clone(), &yesterday).unwrap();
         let stranger = certified(&create(HOUR, &clock).unwrap(), &clock);
         for authority in [first, second] {
-            let token = join_token(&authority, Roles::default(), HOUR, &clock).unwrap();
+            let token = join_token(&authority, &[], Roles::default(), HOUR, &clock).unwrap();
             let joining = Tls::for_join(token.authority()).unwrap();
             let renewing = Tls::for_renewal(authority.certificate.as_bytes()).unwrap();
             let expired = certified(&authority, &yesterday);

@@ -84,7 +84,7 @@ def the_backup_guide_recovers_the_cluster() -> None:
     guest.shell("systemctl stop adopt; systemctl start cairn-datanode")
     wait_for("dfs fsck")
     wait_for(block("backup", "end-recovery"))
-    guest.shell("dfs admin rotate-ca; echo new | sudo -u ada dfs put - /tmp/new")
+    guest.shell("echo new | sudo -u ada dfs put - /tmp/new")
     assert guest.shell("dfs cat /tmp/new /data/kept 2>/dev/null") == "new\nkept"
 
 

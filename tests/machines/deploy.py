@@ -227,6 +227,7 @@ def the_power_fails():
 def a_lost_machine_founds_nothing(token):
     step("node3 loses its system disk; it cannot found a second cluster, and a backup has the CA")
     node1.root("dfs namenode backup /var/lib/backups")
+    of_clients = node1.root("dfs admin join-token --client")
     node3.power_off()
     node3.root(f"""
         rm -rf /var/lib/cairn/* /var/lib/cairn-machine /srv/1/* /srv/2/*
@@ -243,6 +244,8 @@ def a_lost_machine_founds_nothing(token):
     node3.shell("cairn", "dfs namenode recover /var/lib/cairn/backups --config /etc/cairn/namenode.toml")
     node3.type(["sudo dfs setup --recovered", "sudo systemctl enable --now cairn-namenode"])
     assert "secret" in client.ada("dfs ls private")
+    client.refuses("root", "dfs join node3 --client", "not issued by", input=of_clients)
+    client.root("dfs join node3 --client", input=node3.root("dfs admin join-token --client"))
 
 
 join_token = follow_the_guide()

@@ -61,7 +61,8 @@ impl NamenodeService {
     async fn try_join(&self, request: JoinRequest) -> Result<Enrolment, RpcError> {
         let (authority, is_stored) = self.authority()?;
         let token: JoinToken = request.token.parse()?;
-        let permitted = token.verify(authority.key.as_bytes(), authority::now_ms(&self.clock))?;
+        let secret = authority::join_secret(&authority, &self.recovered_as()?);
+        let permitted = token.verify(&secret, authority::now_ms(&self.clock))?;
         let roles = Roles::from_bits(request.machine.roles);
         if let Some(role) = roles.iter().find(|&it| !permitted.contains(it)) {
             return Err(refused(format!(

@@ -22,6 +22,7 @@ use super::principal::Principal;
 use super::{NamenodeService, internal};
 use crate::authority;
 use crate::namespace::command::{CommandKind, RotateKeys};
+use crate::store::Read;
 use crate::store::security::{self, SecurityRecord};
 
 const INTERVAL: Duration = Duration::from_millis(200);
@@ -106,6 +107,22 @@ impl NamenodeService {
         let stored = security::get(&self.group.state().store().snapshot()).map_err(internal)?;
         let lineage = self.security.new_authority.as_ref().map(|it| it.lineage);
         Ok(stored.filter(|it| lineage.is_none_or(|own| own == it.authority.lineage)))
+    }
+
+    /// The cluster's id if a recovery has given it one, and else empty.
+    pub(super) fn recovered_as(&self) -> Result<Vec<u8>, RpcError> {
+        let cluster = self
+            .group
+            .state()
+            .store()
+            .snapshot()
+            .cluster_record()
+            .map_err(internal)?;
+        Ok(cluster
+            .recovery
+            .as_ref()
+            .map(|_| cluster.cluster_id.clone())
+            .unwrap_or_default())
     }
 
     pub(super) fn trusts_previous_authority(&self) -> Result<bool, RpcError> {
@@ -253,7 +270,13 @@ impl NamenodeService {
                     let message = "a join token lasts at most a year, and makes no operator";
                     return Err(RpcError::new(ErrorCode::InvalidArgument, message));
                 }
-                let token = authority::join_token(&record.authority, roles, lifetime, &self.clock);
+                let token = authority::join_token(
+                    &record.authority,
+                    &self.recovered_as()?,
+                    roles,
+                    lifetime,
+                    &self.clock,
+                );
                 reply.join_token = token.map_err(internal)?.to_string();
             }
             SecurityAction::Close(is_forced) => self.close(record, is_forced).await?,

@@ -97,6 +97,7 @@ fn first_token(authority: &ClusterAuthority) -> anyhow::Result<JoinToken> {
     };
     Ok(authority::join_token(
         authority,
+        &[],
         any.permitted(),
         FIRST_TOKEN_LIFETIME,
         &Clock::system(),
@@ -139,6 +140,13 @@ pub async fn setup(options: SetupOptions) -> anyhow::Result<()> {
         pending: (!options.recovered).then(|| NamenodeStep::Found(own.clone())),
     };
     machine.store(&enrolment, &state)?;
+    if options.recovered {
+        return Ok(writeln!(
+            io::stdout(),
+            "This machine is set up. Start it:\n\n    {}\n\n`sudo dfs admin join-token` then prints tokens for other machines.",
+            machine.next_command(false)
+        )?);
+    }
     Ok(writeln!(
         io::stdout(),
         "This machine is set up. Start it:\n\n    {}\n\nThen run `sudo dfs join {own}` on each other machine. It asks for \
