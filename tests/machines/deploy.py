@@ -7,12 +7,12 @@ import subprocess
 import zipfile
 
 from cairn_rig import REPOSITORY, eventually, run, start
-from rig import DFS, NAMES, WORK, Load, Machine, recipes, step, switch, token_in
+from rig import DFS, NAMES, WORK, Load, Machine, prepare, recipes, step, token_in
 
 LIFETIME = "12s"
 NODE_UNITS = ["cairn-namenode", "cairn-datanode"]
 
-switch()
+prepare()
 *nodes, client, stranger = machines = [Machine(it) for it in NAMES]
 node1, node2, node3 = nodes
 
@@ -47,7 +47,7 @@ def follow_the_guide():
     step("the guide, with at most two commands on each machine")
     for machine in machines:
         machine.install()
-        machine.root(f"cp {REPOSITORY}/deploy/config/*.toml /etc/cairn")
+        machine.root(f"cp {WORK}/deploy/config/*.toml /etc/cairn")
     node1.refuses("cairn", "dfs namenode --config /etc/cairn/namenode.toml --check", "dfs setup")
     first, others, of_client, checks = recipes("deploy.md")[:4]
     assert max(map(len, [first, others, of_client])) == 2
@@ -231,7 +231,7 @@ def a_lost_machine_founds_nothing(token):
     node3.power_off()
     node3.root(f"""
         rm -rf /var/lib/cairn/* /var/lib/cairn-machine /srv/1/* /srv/2/*
-        cp {REPOSITORY}/deploy/config/*.toml /etc/cairn
+        cp {WORK}/deploy/config/*.toml /etc/cairn
     """)
     node3.refuses("root", "dfs setup", "a cluster seems to exist")
     node3.refuses("root", "dfs join node1 --namenode", "not the one that the join token names", input=token)
@@ -245,7 +245,8 @@ def a_lost_machine_founds_nothing(token):
     node3.type(["sudo dfs setup --recovered", "sudo systemctl enable --now cairn-namenode"])
     assert "secret" in client.ada("dfs ls private")
     client.refuses("root", "dfs join node3 --client", "not issued by", input=of_clients)
-    client.root("dfs join node3 --client", input=node3.root("dfs admin join-token --client"))
+    fresh = eventually(lambda: node3.root("dfs admin join-token --client", check=False), "node3 is recorded")
+    client.root("dfs join node3 --client", input=fresh)
 
 
 join_token = follow_the_guide()

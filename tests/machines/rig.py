@@ -51,7 +51,12 @@ def token_in(output):
     return re.search(r"cairn-join-\w+", output).group()
 
 
-def switch():
+def prepare(**programs):
+    """Creates the switch. Machines hide /home and more, so what they install is put below WORK."""
+    run("cp", "-r", REPOSITORY / "deploy", WORK)
+    for name, program in {"dfs": DFS, **programs}.items():
+        (WORK / name).touch()
+        run("mount", "--bind", program, WORK / name)
     run("ip", "link", "set", "lo", "up")
     run("ip", "link", "add", "switch", "type", "bridge")
     run("ip", "link", "set", "switch", "up")
@@ -74,12 +79,12 @@ class Machine:
             printf '127.0.0.1 localhost\n{hosts}' >/etc/hosts
             ip address add {self.address}/24 dev eth0 && ip link set eth0 up && ip link set lo up
             useradd -m -u {ADA} ada && useradd -m -u {BOB} bob
-            {REPOSITORY}/deploy/package/create-user
+            {WORK}/deploy/package/create-user
         """)
 
-    def install(self, program=DFS):
+    def install(self, program="dfs"):
         """Running processes keep the program that they have, as after an upgrade of the package."""
-        self.root(f"mount --bind {program} /usr/local/bin/dfs")
+        self.root(f"mount --bind {WORK / program} /usr/local/bin/dfs")
 
     def command(self, user, *words):
         enter = ["nsenter", f"--target={self.holder.pid}", "--mount", "--net", "--uts"]

@@ -5,13 +5,13 @@ import re
 from pathlib import Path
 
 from cairn_rig import REPOSITORY, eventually, run
-from rig import NAMES, Load, Machine, Repeated, recipes, step, switch, token_in
+from rig import NAMES, Load, Machine, Repeated, prepare, recipes, step, token_in
 
 RELEASED = Path(os.environ["RELEASED"])
 NODE_UNITS = ["cairn-namenode", "cairn-datanode"]
 NAMENODES = 'namenodes = ["node1:9000", "node2:9000", "node3:9000"]'
 
-switch()
+prepare(released=RELEASED)
 *nodes, client, stranger = machines = [Machine(it) for it in NAMES]
 node1, node2, node3 = nodes
 
@@ -28,7 +28,7 @@ def open_finding():
 
 step("the last release, with the settings that its package had")
 for machine in machines:
-    machine.install(RELEASED)
+    machine.install("released")
     for role in "cluster", "namenode", "datanode":
         text = run(
             "git", "-C", REPOSITORY, "show", f"{RELEASED.parent.name}:deploy/config/{role}.toml"
