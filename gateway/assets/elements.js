@@ -130,7 +130,7 @@ export function ask(title, content, actions) {
   const why = el("p", { class: "error", role: "alert" });
   const box = el("dialog", { "aria-labelledby": "ask-title" });
   const close = () => box.close();
-  // Tells an action that is still running that the dialog was cancelled.
+  // Cancels an action that is still running when the dialog closes.
   const closed = new AbortController();
   const buttons = actions.map(([text, action, kind]) => button(text, async (event) => {
     event.preventDefault();

@@ -83,7 +83,7 @@ function permissions(entry, done) {
     if (octal !== entry.mode && !/^[0-7]{3,4}$/.test(octal)) throw new Error("A mode has three or four octal digits, such as 640.");
     const changed = [["owner", owner.input.value.trim(), entry.owner], ["group", group.input.value.trim(), entry.group]].filter(([, now, was]) => now !== was);
     if (changed.some(([, now]) => !now)) throw new Error("The owner and the group must not be empty.");
-    // Whoever may change the owner or the group may also change the mode, so a refusal changes nothing.
+    // A user who may change the owner or the group may also change the mode, so a refusal changes nothing.
     if (changed.length) await webhdfs("PUT", entry.path, `op=SETOWNER&${changed.map(([name, now]) => `${name}=${encodeURIComponent(now)}`).join("&")}`);
     if (octal !== entry.mode) await webhdfs("PUT", entry.path, `op=SETPERMISSION&permission=${octal}`);
     say(`Permissions of ${entry.name} were changed`);

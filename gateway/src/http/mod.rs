@@ -72,7 +72,7 @@ pub(crate) fn start(monitor: &Arc<Monitor>) -> Router {
     router.with_state(Arc::clone(monitor))
 }
 
-/// HAProxy sends OPTIONS unless it is told otherwise.
+/// HAProxy sends OPTIONS by default.
 fn health_checks() -> Router<Arc<Monitor>> {
     let alive = || async { "alive\n" };
     Router::new()

@@ -91,7 +91,7 @@ fn unavailable(cause: impl std::fmt::Display) -> Failure {
     )
 }
 
-/// Runs it until it is told to stop.
+/// Runs the agent until a signal stops it.
 pub async fn run(role: AgentRole) -> anyhow::Result<()> {
     let machine = MachineDirectory(role.dir);
     machine.state().context(

@@ -2,7 +2,7 @@
 //!
 //! | module | job |
 //! |---|---|
-//! | `options` | what `dfs setup`, `dfs join` and `dfs admin secure` are told |
+//! | `options` | the options of `dfs setup`, `dfs join` and `dfs admin secure` |
 //! | `enrol` | those three commands |
 //! | `settings` | the files in `/etc` that they write |
 //! | `directory` | the machine's key, certificate and state |

@@ -25,5 +25,5 @@ fn every_data_disk_in_read_write_paths_is_optional() {
             }
         }
     }
-    assert!(count >= 1, "only {count} paths were found");
+    assert!(count >= 2, "only {count} paths were found");
 }
