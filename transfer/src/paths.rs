@@ -61,6 +61,11 @@ pub fn partial_name(name: &[u8]) -> Vec<u8> {
     .concat()
 }
 
+pub(crate) fn is_partial_name(name: &[u8]) -> bool {
+    let digits = name.strip_prefix(b".").and_then(|it| it.get(..16));
+    name.ends_with(b".part") && digits.is_some_and(|it| it.iter().all(u8::is_ascii_hexdigit))
+}
+
 pub(crate) fn local(path: &[u8]) -> PathBuf {
     OsStr::from_bytes(path).into()
 }

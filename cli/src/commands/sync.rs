@@ -51,6 +51,9 @@ pub(crate) struct SyncCommand {
     /// On a terminal, do not ask before --delete removes most of the target.
     #[arg(long)]
     yes: bool,
+    /// Apply the source's permissions even where they open a replaced file, or a directory with other files, to more users.
+    #[arg(long)]
+    widen_permissions: bool,
     /// List the differences, and change nothing.
     #[arg(short = 'n', long)]
     dry_run: bool,
@@ -183,6 +186,7 @@ impl SyncCommand {
             } else {
                 Deletion::Never
             },
+            widens_permissions: self.widen_permissions,
             is_dry_run: self.dry_run,
             compares_checksums: self.checksum,
             ignores_times: self.ignore_times,

@@ -121,18 +121,12 @@ impl Visit {
     }
 
     /// The source's permissions would admit more users to an existing directory. It keeps its own if
-    /// they protect names that are no copies. A plain copy does not list its target, so it assumes that
-    /// of its top directory.
+    /// they protect names that are no copies.
     fn guard(&self, wanted: &mut Wanted, own: &Entry, current: &Xattrs, change: &str) {
         let run = &self.run;
-        let has_other_names = match run.policy.is_exact() {
-            true => (run
-                .with_other_names
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner))
-            .contains(&self.path),
-            false => self.path.is_empty(),
-        };
+        let has_other_names = (run.with_other_names.lock())
+            .unwrap_or_else(PoisonError::into_inner)
+            .contains(&self.path);
         let name = escape(&run.report.name(false, &self.path));
         if has_other_names {
             wanted.keep_permissions(own, current);
@@ -161,6 +155,7 @@ impl Visit {
         let current = wanted.current_xattrs(self, own).await?;
         if !(self.is_new || run.roots.is_target_new)
             && run.sides.is_none()
+            && !run.options.widens_permissions
             && let Some(change) = wanted.widening(own, &current)
         {
             self.guard(&mut wanted, own, &current, &change);

@@ -9,7 +9,7 @@ use futures::TryStreamExt;
 use super::base::BasePair;
 use super::metadata::Wanted;
 use super::walk::{Item, Visit};
-use super::{Run, copy, delete, properties, spelling};
+use super::{Run, copy, delete, properties, readers, spelling};
 use crate::losses::Loss;
 use crate::observer::Change;
 use crate::pieces::Piece;
@@ -62,6 +62,10 @@ pub(super) async fn sync(visit: &Arc<Visit>, mut item: Item) -> Result<()> {
         Some(origin) if existing == Some(origin.id) => origin.id,
         Some(origin) => {
             if !run.options.is_dry_run {
+                if let Some(replaced) = readers::protected(visit, &item) {
+                    let wanted = Wanted::read(visit, item.source.clone()).await?;
+                    readers::check(visit, replaced, &wanted).await?;
+                }
                 visit
                     .writable()
                     .await?
@@ -120,7 +124,12 @@ async fn sync_inode(visit: &Visit, item: &Item) -> Result<Option<Entry>> {
         _ => {
             let copy = match run.options.is_dry_run {
                 true => None,
-                false => Some(Box::pin(copy::replace(visit, item, &mut wanted)).await?),
+                false => {
+                    if let Some(replaced) = readers::protected(visit, item) {
+                        readers::check(visit, replaced, &wanted).await?;
+                    }
+                    Some(Box::pin(copy::replace(visit, item, &mut wanted)).await?)
+                }
             };
             run.report.change(item.change(), &item.path);
             copy

@@ -21,7 +21,7 @@ const UNVERIFIED: &str =
     "the id is from a name table, and is kept without its name: it may now mean another user";
 
 const SET_UID: u32 = 0o4000;
-const SET_GID: u32 = 0o2000;
+pub(super) const SET_GID: u32 = 0o2000;
 const OWNER_WRITE: u32 = 0o200;
 
 /// The metadata of a source, as far as the policy keeps it and the target can have it.

@@ -6,7 +6,7 @@
 //! copy       the contents of a file        metadata   owners, modes, times and extended attributes
 //! delete     names that the source lacks   links      hard links
 //! spelling   disks that ignore case        base       what a mirror knows from its last snapshots
-//! objects    what a mirror carries for S3
+//! objects    what a mirror carries for S3  readers    who can read a file that is replaced
 //! ```
 //!
 //! A run keeps no state of its own, so the next one continues where it was interrupted.
@@ -21,6 +21,7 @@ mod links;
 mod metadata;
 mod overwrite;
 mod properties;
+mod readers;
 mod spelling;
 mod walk;
 
@@ -75,6 +76,8 @@ pub struct Options {
     pub allows_empty_source: bool,
     /// It asks the observer before it deletes most of the target.
     pub confirms_deletion: bool,
+    /// What exists gets the source's permissions even if they admit more users.
+    pub widens_permissions: bool,
     /// It changes nothing.
     pub is_dry_run: bool,
     /// Files of one size are compared by their checksums.
@@ -154,7 +157,7 @@ pub(crate) struct Run {
     pending: Mutex<PendingDeletions>,
     /// The names that the target had, and that the source has too.
     kept: AtomicU64,
-    /// The directories in or below which the target keeps names that the source lacks.
+    /// The directories in or below which the target keeps names that are no copies.
     with_other_names: Mutex<std::collections::BTreeSet<Vec<u8>>>,
     /// The highest directory of each tree.
     source_top: OnceLock<Entry>,

@@ -1,4 +1,4 @@
-//! Copies one name that is not a directory, for the policies that do not list the target.
+//! Copies one name that is not a directory, for the policies that make no exact copy.
 
 use std::io;
 
@@ -41,6 +41,7 @@ pub(super) async fn copy(visit: &Visit, item: &mut Item) -> Result<()> {
                 .confirm(&format!("replace {to}"))
                 .await
         {
+            visit.note_other_name();
             return Ok(());
         }
         if [item.source.kind(), existing.kind()] == [InodeKind::File; 2] {

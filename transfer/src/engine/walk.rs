@@ -18,6 +18,7 @@ use super::directory::unlock;
 use super::spelling::{FormerNames, Spellings};
 use super::{Run, delete, entry, overwrite};
 use crate::observer::Change;
+use crate::paths::is_partial_name;
 use crate::policy::Follow;
 use crate::report::in_source;
 use crate::staging::{is_staging_name, staging_prefix};
@@ -192,6 +193,13 @@ impl Visit {
                         false => Cursor::new(target.list_checked().await?).await,
                     }
                 }
+                // A plain copy only needs to know whether the directory has other names.
+                Some(target) if !self.is_new && run.policy.keeps_attributes => {
+                    Ok(Cursor::new(target.list()).await.unwrap_or_else(|_| {
+                        self.note_other_name();
+                        Cursor::empty()
+                    }))
+                }
                 _ => Ok(Cursor::empty()),
             }
         };
@@ -206,8 +214,13 @@ impl Visit {
                 .name()
                 .is_some_and(|name| sources.name().is_none_or(|next| name < next))
             {
-                self.extraneous(existing(targets.next().await?)?, tasks)
-                    .await?;
+                let entry = existing(targets.next().await?)?;
+                if run.policy.is_exact() {
+                    self.extraneous(entry, tasks).await?;
+                } else if !is_partial_name(&entry.name) {
+                    self.note_other_name();
+                    targets = Cursor::empty();
+                }
                 continue;
             }
             let Some(source) = in_source(sources.next().await)? else {
@@ -276,6 +289,7 @@ impl Visit {
 
     async fn start(self: &Arc<Self>, mut item: Item, tasks: &mut JoinSet<()>) -> Result<()> {
         let (run, visit, path) = (self.run.clone(), self.clone(), item.path.clone());
+        let exists = item.existing.is_some();
         run.report.examine();
         // A stream has no name.
         if run.options.records_sources && !item.source.name.is_empty() {
@@ -288,7 +302,7 @@ impl Visit {
             let permit = run.limits.directories.clone().try_acquire_owned().ok();
             let is_parallel = permit.is_some();
             let task = async move {
-                run.report.check(&path, visit.subdirectory(item).await);
+                visit.record(&path, exists, visit.clone().subdirectory(item).await);
                 drop(permit);
             };
             // Waiting for a permit could deadlock, because the directories above hold them.
@@ -297,7 +311,7 @@ impl Visit {
                 false => on_new_stack(task).await,
             }
         } else if entry::needs_no_request(&run, &item) {
-            run.report.check(&path, entry::sync(&visit, item).await);
+            visit.record(&path, exists, entry::sync(&visit, item).await);
         } else {
             let permit = run.limits.entries.clone().acquire_owned().await?;
             spawn(tasks, async move {
@@ -305,11 +319,18 @@ impl Visit {
                     true => Box::pin(entry::sync(&visit, item)).await,
                     false => overwrite::copy(&visit, &mut item).await,
                 };
-                run.report.check(&path, result);
+                visit.record(&path, exists, result);
                 drop(permit);
             });
         }
         Ok(())
+    }
+
+    /// Reports a failure. If the name existed, what it had then stays in the target.
+    fn record(&self, path: &[u8], exists: bool, result: Result<()>) {
+        if self.run.report.check(path, result).is_none() && exists {
+            self.note_other_name();
+        }
     }
 
     async fn extraneous(self: &Arc<Self>, entry: Entry, tasks: &mut JoinSet<()>) -> Result<()> {

@@ -108,6 +108,8 @@ cases! {
 cases! {
     "policy_cases.Policies", Nothing:
     each_command_keeps_and_replaces_what_its_policy_says,
+    no_command_opens_a_directory_that_keeps_another_file,
+    sync_replaces_a_file_only_if_no_reader_is_added,
     put_follows_links_as_asked_and_reads_a_file_to_its_end,
 }
 

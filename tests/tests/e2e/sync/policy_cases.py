@@ -21,7 +21,8 @@ POLICIES = [
     ("cp -r --xattrs", {"xattr"}, (0, "new", 0o600)),
     ("cp -rp", ATTRIBUTES, (0, "new", 0o770)),
     ("cp -a", ATTRIBUTES | {"xattr"}, (0, "new", 0o770)),
-    ("sync", ATTRIBUTES | {"xattr", "hard link", "pipe"}, (0, "new", 0o770)),
+    ("sync", ATTRIBUTES | {"xattr", "hard link", "pipe"}, (1, "old", 0o600)),
+    ("sync --widen-permissions", ATTRIBUTES | {"xattr", "hard link", "pipe"}, (0, "new", 0o770)),
 ]
 
 
@@ -70,6 +71,37 @@ class Policies(Case):
                 content = "new" if old[name]["content"] == source[name]["content"] else "old"
                 mode = stat.S_IMODE(int(old[name]["mode"], 8))
                 self.assertEqual((status, content, mode), if_existing, command)
+
+    def test_no_command_opens_a_directory_that_keeps_another_file(self):
+        for name in "other", "same", "unfinished":
+            write(WORK / f"s/{name}/d/file", b"new")
+        dfs("sync", f"file:{WORK}/s", self.a.url("/s"))
+        for number, command in enumerate(["put -p", "get -p", "cp -an", "sync"]):
+            old = WORK / f"old{number}"
+            for name in "other/d/secret", "same/d/file":
+                write(old / name, b"secret")
+                (old / name).chmod(0o600 if command == "sync" else 0o644)
+            (old / "unfinished/d").mkdir(parents=True)
+            for directory in old.glob("*/d"):
+                directory.chmod(0o700)
+            self.a.dfs("put", "-p", old, "/")
+            status, found = self.copy(command, "s", old.name)
+            modes = [found[f"{name}/d"]["mode"][-3:] for name in ("other", "same", "unfinished")]
+            self.assertEqual((status, modes), (1, ["700", "700", "755"]), command)
+
+    def test_sync_replaces_a_file_only_if_no_reader_is_added(self):
+        for old, new, status in [(0o600, 0o640, 1), (0o640, 0o644, 1), (0o604, 0o644, 1), (0o644, 0o775, 0)]:
+            name = f"{old:o}-{new:o}"
+            for top, content, mode in [("s", b"new", new), ("t", b"older", old)]:
+                write(WORK / top / name / "file", content)
+                (WORK / top / name / "file").chmod(mode)
+            os.link(WORK / "s" / name / "file", WORK / "s" / name / "link")
+            os.link(WORK / "t" / name / "file", WORK / "t" / name / "link")
+            dfs("sync", f"file:{WORK}/t/{name}", self.a.url(f"/{name}"))
+            for _ in range(2):
+                result, found = self.copy("sync", f"s/{name}", name)
+                modes = {found[it]["mode"][-3:] for it in ("file", "link")}
+                self.assertEqual((result, modes), (status, {f"{old if status else new:o}"}), name)
 
     def test_put_follows_links_as_asked_and_reads_a_file_to_its_end(self):
         write(WORK / "elsewhere/file", b"x")
