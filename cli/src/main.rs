@@ -37,6 +37,7 @@ mod progress;
 mod quantity;
 #[cfg(test)]
 mod reference;
+mod scope;
 mod session;
 mod uri;
 mod users;

@@ -73,6 +73,7 @@ pub use cairn_protocol::messages::query::{Listing, ListingEntry};
 pub use cairn_protocol::messages::quota::{
     Allowance, DirectoryUsage, LimitChange, Quota, Totals, Usage,
 };
+pub use cairn_protocol::messages::scope::Scope;
 pub use cairn_protocol::messages::snapshot::{
     SnapshotInfo, SnapshotListing, SnapshotPeriod, SnapshotSchedule, SnapshottableDirectory,
 };

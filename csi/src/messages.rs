@@ -204,7 +204,7 @@ pub(crate) struct PublishRequest {
     pub(crate) readonly: bool,
 }
 
-/// Names a published volume, to unpublish it or to get its statistics.
+/// Names a published volume, to unpublish it or to get its statistics or its health.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct TargetRequest {
     #[prost(string, tag = "1")]
@@ -239,6 +239,31 @@ pub(crate) struct VolumeCondition {
     #[prost(bool, tag = "1")]
     pub(crate) abnormal: bool,
     #[prost(string, tag = "2")]
+    pub(crate) message: String,
+}
+
+/// From CSI 1.13, this takes the place of [`VolumeCondition`].
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct HealthReply {
+    #[prost(message, required, tag = "1")]
+    pub(crate) health: VolumeHealth,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct VolumeHealth {
+    #[prost(string, tag = "1")]
+    pub(crate) volume_id: String,
+    #[prost(message, repeated, tag = "2")]
+    pub(crate) problems: Vec<HealthProblem>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct HealthProblem {
+    #[prost(int32, tag = "1")]
+    pub(crate) status: i32,
+    #[prost(string, tag = "2")]
+    pub(crate) reason: String,
+    #[prost(string, tag = "3")]
     pub(crate) message: String,
 }
 

@@ -78,13 +78,19 @@ pub fn start_node(tasks: &Tasks, plugin: &PluginConfig, config: NodeConfig) -> a
     const GET_VOLUME_STATS: i32 = 2;
     const VOLUME_CONDITION: i32 = 4;
     const VOLUME_MOUNT_GROUP: i32 = 6;
+    const GET_VOLUME_HEALTH: i32 = 7;
     let mut monitor = None;
     if let Some(path) = &config.holder {
         let holder = Holder::bind(path).with_context(|| format!("listen on {}", path.display()))?;
         monitor = Some(holder.monitor());
         tasks.component("holder", |stop| holder.run(stop));
     }
-    let capabilities = Capabilities::of(&[GET_VOLUME_STATS, VOLUME_CONDITION, VOLUME_MOUNT_GROUP]);
+    let capabilities = Capabilities::of(&[
+        GET_VOLUME_STATS,
+        VOLUME_CONDITION,
+        VOLUME_MOUNT_GROUP,
+        GET_VOLUME_HEALTH,
+    ]);
     identity(tasks, plugin, Node::new(config.volumes, monitor))
         .constant("/csi.v1.Node/NodeGetCapabilities", capabilities)
         .constant(
@@ -96,6 +102,7 @@ pub fn start_node(tasks: &Tasks, plugin: &PluginConfig, config: NodeConfig) -> a
         .route("/csi.v1.Node/NodePublishVolume", Node::publish)
         .route("/csi.v1.Node/NodeUnpublishVolume", Node::unpublish)
         .route("/csi.v1.Node/NodeGetVolumeStats", Node::stats)
+        .route("/csi.v1.Node/NodeGetVolumeHealth", Node::health)
         .serve("csi node", &plugin.endpoint)?;
     let Some(directory) = config.registration_directory else {
         return Ok(());

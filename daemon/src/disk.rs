@@ -16,7 +16,10 @@ use std::sync::Arc;
 
 pub use encryption::Encryption;
 pub use error::{context, raw_os_error};
-pub use mounts::{CLUSTER_ID_XATTR, Mount, MountEntry, mount_table, resolve_existing};
+pub use mounts::{
+    CLUSTER_ID_XATTR, MOUNTED_PATH_XATTR, Mount, MountEntry, mount_table, mounted_path,
+    resolve_existing,
+};
 pub use real::RealDisk;
 
 /// Alignment of buffers, offsets and lengths that [`Caching::Direct`] asks for.

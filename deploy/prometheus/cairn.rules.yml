@@ -258,6 +258,13 @@ groups:
         annotations:
           summary: "The mirror of {{ $labels.path }} is more than an hour behind"
           description: "A loss of the source would lose every change since. See the log of dfs mirror run, and docs/guide/mirror.md."
+      - alert: CairnQuotaAlmostFull
+        expr: max by (path) (dfs_quota_space_used_bytes / dfs_quota_space_limit_bytes) >= 0.9 or max by (path) (dfs_quota_names_used / dfs_quota_names_limit) >= 0.9
+        for: 15m
+        labels: {severity: warn}
+        annotations:
+          summary: "{{ $labels.path }} has used 90 % of a quota"
+          description: "Writes there fail at the limit. Delete files or raise it: see docs/guide/quotas.md."
       - alert: CairnBackupJobOverdue
         expr: time() - max by (name) (dfs_namenode_cluster_backup_job_timestamp_seconds) > 2 * 86400
         for: 15m

@@ -32,6 +32,8 @@ pub struct MountConfig {
     pub mountpoint: PathBuf,
     /// What `mount` and `df` show as the source.
     pub source: String,
+    /// The directory of the cluster that is mounted. The default is the root, and in a takeover that of the mount.
+    pub directory: Option<Vec<u8>>,
     /// Rejects all changes through this mount.
     pub read_only: bool,
     /// Lets users other than the one who mounts use it. Needs root, or `user_allow_other` in
@@ -118,6 +120,7 @@ impl MountConfig {
         Self {
             mountpoint,
             source,
+            directory: None,
             read_only: false,
             allow_other: false,
             is_allow_other_implied: false,

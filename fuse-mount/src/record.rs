@@ -8,8 +8,8 @@ use cairn_protocol::messages::common::Attributes;
 
 /// The newest format that this program reads.
 pub(crate) const FORMAT: u32 = 3;
-/// What a mount writes that is not [reserved](LocalUser::is_sole) for its local user, so that release
-/// 0.5 can take it over.
+/// What a mount of the whole cluster writes if it is not [reserved](LocalUser::is_sole) for its local
+/// user, so that release 0.5 can take it over.
 pub(crate) const FORMAT_WITHOUT_SOLE_USER: u32 = 2;
 
 /// What lasts for the life of a mount.
@@ -33,6 +33,19 @@ pub(crate) struct Identity {
     pub(crate) arguments: Vec<u8>,
     #[prost(message, optional, tag = "8")]
     pub(crate) local_user: Option<LocalUser>,
+    /// Absent if the whole cluster is mounted.
+    #[prost(message, optional, tag = "9")]
+    pub(crate) root: Option<Root>,
+}
+
+/// The directory of the cluster that a mount shows.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct Root {
+    #[prost(uint64, tag = "1")]
+    pub(crate) inode: u64,
+    /// As it was named when the mount began.
+    #[prost(bytes = "vec", tag = "2")]
+    pub(crate) path: Vec<u8>,
 }
 
 /// The local user who stands for the mount's user in the cluster.

@@ -3,6 +3,7 @@
 import { clientsPage } from "./clients.js";
 import { ask, el, field, say, setText } from "./elements.js";
 import { directoryPage, filePage } from "./files.js";
+import { keysPage } from "./keys.js";
 import { finishLogin, loginActions } from "./login.js";
 import { overviewPage, safetyLine } from "./overview.js";
 import { events, theme, who } from "./server.js";
@@ -36,12 +37,14 @@ function route(first) {
   else if (trash !== null) page = trashPage(main, tidy(trash));
   else if (snapshots !== null) page = snapshotsPage(main, snapshots === "/" && !hash.endsWith("/") ? null : tidy(snapshots));
   else if (hash === "#/clients") page = clientsPage(main);
+  else if (hash === "#/keys") page = keysPage(main);
   else page = overviewPage(main);
   const onFiles = file !== null || directory !== null;
   let current = document.getElementById(trash === null ? "to-overview" : "to-trash");
   if (space !== null) current = document.getElementById("to-space");
   if (snapshots !== null) current = document.getElementById("to-snapshots");
   if (hash === "#/clients") current = document.getElementById("to-clients");
+  if (hash === "#/keys") current = document.getElementById("to-keys");
   if (onFiles) current = document.getElementById("to-files");
   document.querySelector(".top [aria-current]")?.removeAttribute("aria-current");
   current.setAttribute("aria-current", "page");

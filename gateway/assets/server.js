@@ -79,6 +79,10 @@ export async function api(path, query, method = "GET") {
   return json(await send(`api/v1${path}`, query, { method }));
 }
 
+export async function submit(path, body) {
+  return json(await send(`api/v1${path}`, "", { method: "POST", headers: { "Content-Type": "application/json" }, body: JSON.stringify(body) }));
+}
+
 // Sends no token, so that the gateway can ask the browser for a Kerberos ticket.
 export async function post(path, body) {
   const response = await fetch(`api/v1${path}`, { method: "POST", headers: { "Content-Type": "application/json" }, body: JSON.stringify(body) });

@@ -213,6 +213,7 @@ mod tests {
             umask: 0,
             token: Vec::new(),
             session: 0,
+            scope: None,
         };
         let mut cluster = ClusterConfig::new(vec!["127.0.0.1:1".to_owned()], caller);
         cluster.timeouts = Timeouts {

@@ -8,6 +8,7 @@ use cairn_daemon::authority::{Authority, AuthorityError, Description, describe};
 use cairn_daemon::disk::RealDisk;
 use cairn_protocol::config::MachineDirectory;
 use cairn_protocol::join_token::{JoinToken, fingerprint};
+use cairn_protocol::messages::scope::Scope;
 use cairn_protocol::messages::security::{ClusterAuthority, Enrolment, MachineDescription};
 use cairn_protocol::net::{Role, Roles};
 use prost::Message;
@@ -80,7 +81,7 @@ pub(crate) fn join_secret(authority: &ClusterAuthority, recovered_as: &[u8]) -> 
 pub fn join_token(
     authority: &ClusterAuthority,
     recovered_as: &[u8],
-    roles: Roles,
+    permitted: (Roles, &Scope),
     lifetime: Duration,
     clock: &Clock,
 ) -> Result<JoinToken, AuthorityError> {
@@ -89,7 +90,7 @@ pub fn join_token(
     Ok(JoinToken::mint(
         own,
         &join_secret(authority, recovered_as),
-        roles,
+        permitted,
         expires_at_ms,
     ))
 }
@@ -137,6 +138,7 @@ pub(crate) fn described_by(certificate: &Description) -> MachineDescription {
             .bits()
             .into(),
         hosts: names.filter(|it| role(it).is_none()).cloned().collect(),
+        scope: None,
     }
 }
 
@@ -215,6 +217,7 @@ mod tests {
             roles: Roles::from_iter([Role::Machine, Role::Namenode])
                 .bits()
                 .into(),
+            ..MachineDescription::default()
         }
     }
 
@@ -269,7 +272,14 @@ mod tests {
         let second = successor(first.clone(), &yesterday).unwrap();
         let stranger = certified(&create(HOUR, &clock).unwrap(), &clock);
         for authority in [first, second] {
-            let token = join_token(&authority, &[], Roles::default(), HOUR, &clock).unwrap();
+            let token = join_token(
+                &authority,
+                &[],
+                (Roles::default(), &Default::default()),
+                HOUR,
+                &clock,
+            )
+            .unwrap();
             let joining = Tls::for_join(token.authority()).unwrap();
             let renewing = Tls::for_renewal(authority.certificate.as_bytes()).unwrap();
             let expired = certified(&authority, &yesterday);

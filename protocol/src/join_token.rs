@@ -6,24 +6,26 @@
 //! 0   fingerprint  32 bytes  SHA-256 of the CA's public key
 //! 32  roles        u8        those that a machine may ask for
 //! 33  expiry       u64       milliseconds since 1970, big-endian
-//! 41  mac          16 bytes  HMAC-SHA256 over "cairn join token" and bytes 0..41
-//! 57
+//! 41  scope        n bytes   the message `Scope`; empty for none
+//!     mac          16 bytes  HMAC-SHA256 over "cairn join token" and all bytes before
 //! ```
-//! People see it as `cairn-join-` and 114 hexadecimal digits.
+//! People see it as `cairn-join-` and at least 114 hexadecimal digits.
 
 use std::fmt;
 use std::str::FromStr;
 
 use hmac::{Hmac, KeyInit, Mac};
+use prost::Message;
 use sha2::{Digest, Sha256};
 
+use crate::messages::scope::Scope;
 use crate::net::Roles;
 use crate::{ErrorCode, Failure};
 
 const PREFIX: &str = "cairn-join-";
 const DOMAIN: &[u8] = b"cairn join token";
-const SIGNED_BYTES: usize = 41;
-const TOKEN_BYTES: usize = 57;
+const FIXED_BYTES: usize = 41;
+const MAC_BYTES: usize = 16;
 
 /// Identifies a public key.
 pub type Fingerprint = [u8; 32];
@@ -41,19 +43,26 @@ pub fn machine_id(public_key: &[u8]) -> u64 {
 
 /// A token as its bearer has it. It is a secret, so it has no `Debug`.
 #[derive(Clone, PartialEq, Eq)]
-pub struct JoinToken([u8; TOKEN_BYTES]);
+pub struct JoinToken(Vec<u8>);
 
 impl JoinToken {
     /// A token of the CA with this fingerprint and private key.
-    pub fn mint(authority: Fingerprint, key: &[u8], roles: Roles, expires_at_ms: u64) -> Self {
+    pub fn mint(
+        authority: Fingerprint,
+        key: &[u8],
+        (roles, scope): (Roles, &Scope),
+        expires_at_ms: u64,
+    ) -> Self {
         let mut bytes = [
             &authority[..],
             &[roles.bits()],
             &expires_at_ms.to_be_bytes(),
+            &scope.encode_to_vec(),
         ]
         .concat();
-        bytes.extend(mac(key, &bytes).finalize().into_bytes());
-        Self(std::array::from_fn(|index| bytes[index]))
+        let tag = mac(key, &bytes).finalize().into_bytes();
+        bytes.extend(&tag[..MAC_BYTES]);
+        Self(bytes)
     }
 
     /// The fingerprint of the CA, which a machine checks before it sends the token.
@@ -61,9 +70,9 @@ impl JoinToken {
         std::array::from_fn(|index| self.0[index])
     }
 
-    /// The roles that it permits, if the CA with this key has signed it and it has not expired.
-    pub fn verify(&self, key: &[u8], now_ms: u64) -> Result<Roles, Failure> {
-        let (signed, tag) = self.0.split_at(SIGNED_BYTES);
+    /// The roles that it permits and its scope, if the CA with this key has signed it and it has not expired.
+    pub fn verify(&self, key: &[u8], now_ms: u64) -> Result<(Roles, Scope), Failure> {
+        let (signed, tag) = self.0.split_at(self.0.len() - MAC_BYTES);
         if mac(key, signed).verify_truncated_left(tag).is_err() {
             return Err(refused(
                 "is mistyped, or was not issued by this cluster's CA",
@@ -72,7 +81,8 @@ impl JoinToken {
         if now_ms >= u64::from_be_bytes(std::array::from_fn(|index| signed[33 + index])) {
             return Err(refused("has expired"));
         }
-        Ok(Roles::from_bits(signed[32].into()))
+        let scope = Scope::decode(&signed[FIXED_BYTES..]).map_err(|_| refused("is malformed"))?;
+        Ok((Roles::from_bits(signed[32].into()), scope))
     }
 }
 
@@ -89,7 +99,7 @@ fn refused(cause: &str) -> Failure {
 
 impl fmt::Display for JoinToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{PREFIX}{}", hex::encode(self.0))
+        write!(f, "{PREFIX}{}", hex::encode(&self.0))
     }
 }
 
@@ -97,11 +107,12 @@ impl FromStr for JoinToken {
     type Err = Failure;
 
     fn from_str(text: &str) -> Result<Self, Failure> {
-        let mut bytes = [0; TOKEN_BYTES];
         let digits = text.trim().strip_prefix(PREFIX).unwrap_or_default();
-        hex::decode_to_slice(digits, &mut bytes)
-            .map_err(|_| refused("must be `cairn-join-` and 114 hexadecimal digits"))?;
-        Ok(Self(bytes))
+        let bytes = hex::decode(digits).ok();
+        let bytes = bytes.filter(|it| it.len() >= FIXED_BYTES + MAC_BYTES);
+        bytes
+            .map(Self)
+            .ok_or_else(|| refused("must be `cairn-join-` and at least 114 hexadecimal digits"))
     }
 }
 
@@ -109,18 +120,28 @@ impl FromStr for JoinToken {
 mod tests {
     use proptest::prelude::{any, proptest};
 
-    use super::{JoinToken, TOKEN_BYTES};
+    use super::{JoinToken, Scope};
     use crate::net::{Role, Roles};
 
     fn token() -> JoinToken {
-        JoinToken::mint([7; 32], b"key", Roles::from_iter([Role::Datanode]), 1000)
+        let scope = Scope {
+            paths: vec![b"/a".to_vec()],
+            is_read_only: true,
+        };
+        JoinToken::mint(
+            [7; 32],
+            b"key",
+            (Roles::from_iter([Role::Datanode]), &scope),
+            1000,
+        )
     }
 
     #[test]
     fn a_token_is_valid_with_its_key_until_it_expires() {
         let token: JoinToken = format!(" {}\r\n", token()).parse().unwrap();
         assert_eq!(token.authority(), [7; 32]);
-        let roles = token.verify(b"key", 999).unwrap();
+        let (roles, scope) = token.verify(b"key", 999).unwrap();
+        assert_eq!(scope.to_string(), "/a, read-only");
         assert_eq!(Vec::from_iter(roles.iter()), [Role::Datanode]);
         assert!(token.verify(b"other", 999).is_err());
         assert!(
@@ -134,7 +155,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_change_voids_a_token(index in 0..TOKEN_BYTES, flipped in 1..=u8::MAX) {
+        fn any_change_voids_a_token(index in 0..token().0.len(), flipped in 1..=u8::MAX) {
             let mut token = token();
             token.0[index] ^= flipped;
             assert!(token.verify(b"key", 0).is_err());

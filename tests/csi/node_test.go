@@ -22,6 +22,14 @@ func (r *rig) condition(volume, target string) string {
 	return string(r.stats(volume, target).ProtoReflect().GetUnknown())
 }
 
+func (r *rig) health(volume, target string) (reasons []string) {
+	request := &csi.NodeGetVolumeHealthRequest{VolumeId: volume, VolumePublishPath: r.dir + "/pods/" + target}
+	for _, status := range must(r.NodeGetVolumeHealth(r.t.Context(), request)).VolumeHealth.HealthStatuses {
+		reasons = append(reasons, status.Status.String()+" "+status.Reason)
+	}
+	return reasons
+}
+
 func TestAPodSeesOnlyItsVolume(t *testing.T) {
 	r := newRig(t)
 	r.provide("a", mebibyte, "")
@@ -142,6 +150,7 @@ func TestVolumesSurviveUpgradesAndCrashes(t *testing.T) {
 	r.await("grep -q 'process is gone' log")
 	r.Expect(r.publish("a", "late", capability(""))).To(Equal(codes.Unavailable))
 	r.Expect(r.condition("a", "a")).To(ContainSubstring("not running"))
+	r.Expect(r.health("a", "a")).To(ContainElement("INACCESSIBLE MountNotRunning"))
 	r.Expect(r.unpublish("b", "b")).To(Equal(codes.OK))
 	r.startMount()
 	r.Eventually(r.condition).WithArguments("a", "a").Should(ContainSubstring("crashed"))
@@ -149,6 +158,8 @@ func TestVolumesSurviveUpgradesAndCrashes(t *testing.T) {
 	r.Expect(r.sh(restart)).To(Equal("one two"))
 	r.Expect(r.publish("a", "late", capability(""))).To(Equal(codes.OK))
 	r.Expect(r.condition("a", "late")).To(HaveSuffix("ok"))
+	r.Expect(r.health("a", "a")).To(ConsistOf("DEGRADED MountCrashed"))
+	r.Expect(r.health("a", "late")).To(BeEmpty())
 }
 
 func TestADeadBindMountIsReplacedOrRemoved(t *testing.T) {

@@ -124,6 +124,19 @@ def others_get_nothing(token):
     stranger.refuses("root", f"dfs {read}", "Permission denied")
     stranger.refuses("root", f"dfs --token-file /var/lib/root.token {read}", "revoked")
 
+    step("the users of a machine have the scope of its join token")
+    node1.root("dfs mkdir -m 777 /datasets && echo public | dfs put - /datasets/f")
+    stranger.ada("dfs token issue --out wide.token")
+    issue, join_as_reader = (lines[0] for lines in recipes("scopes.md", "A machine that may only read")[:2])
+    stranger.type([join_as_reader], node1.type([issue]).strip())
+    assert "/datasets, read-only" in node1.root("dfs admin machine ls")
+    stranger.refuses("ada", f"dfs --token-file wide.token {read}", "revoked")
+    for user in "root", "ada":
+        assert stranger.shell(user, "dfs cat /datasets/f").stdout == "public\n"
+        for line in read, "touch /datasets/g":
+            stranger.refuses(user, f"dfs {line}", "scope is /datasets, read-only")
+    stranger.root(join, input=of_clients)
+
     step("a machine that is removed loses its access")
     assert stranger.ada(f"dfs {read}") == "secret\n"
     node2.root("dfs admin machine rm stranger")

@@ -23,6 +23,7 @@ use crate::tree::{Directory, FILLING, ForeignSource, Target, existing};
 
 /// A file system, connected.
 #[derive(Clone)]
+#[expect(clippy::large_enum_variant, reason = "a command has only two")]
 pub enum System {
     /// This machine.
     Local,

@@ -8,7 +8,9 @@ use std::path::{Path, PathBuf};
 
 use cairn_client::{FileSystem, InodeId};
 use cairn_daemon::blocking;
-use cairn_daemon::disk::{CLUSTER_ID_XATTR, MountEntry, mount_table, resolve_existing};
+use cairn_daemon::disk::{
+    CLUSTER_ID_XATTR, MountEntry, mount_table, mounted_path, resolve_existing,
+};
 
 use crate::paths::is_below;
 
@@ -74,12 +76,20 @@ impl View {
         let point = self.is_cluster().then(|| self.mount.point.clone())?;
         let reported = blocking(move || {
             let mut id = [0; 16];
-            rustix::fs::getxattr(&point, CLUSTER_ID_XATTR, &mut id).map(|_| id)
+            rustix::fs::getxattr(&point, CLUSTER_ID_XATTR, &mut id)
+                .map(|_| (id, mounted_path(&point)))
         });
-        let id = reported.await.ok()?;
+        let (id, top) = reported.await.ok()?;
+        let inside = self
+            .mount
+            .root
+            .strip_prefix("/")
+            .unwrap_or(&self.mount.root);
+        // If the mount does not know where it is, the inode decides below.
+        self.mount.root = top.unwrap_or_else(|_| "/.".into()).join(inside);
         // The kernel does not learn that another client has moved the directory of a bind mount.
         if let Some(fs) =
-            known.filter(|it| it.cluster_id() == id && self.mount.root != Path::new("/"))
+            known.filter(|it| it.cluster_id() == id && self.mount.root.as_os_str() != "/")
             && let Some(shown) = self.stat_mount_point().await
             && let Ok(path) = fs.find_path(InodeId(shown.ino())).await
         {

@@ -26,6 +26,7 @@ impl Console {
             lifetime: SIGN_IN_LIFETIME,
             renewable: SIGN_IN_LIFETIME,
             acts_for_others: false,
+            name: String::new(),
         };
         let link = session.fs.issue_console_link(wish).await?;
         Ok(writeln!(session.out, "{link}")?)

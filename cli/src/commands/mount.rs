@@ -8,8 +8,10 @@ mod inherit;
 mod journal;
 mod options;
 mod snapshot;
+mod source;
 mod takeover;
 
+use std::ffi::OsString;
 use std::os::unix::process::parent_id;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -19,18 +21,20 @@ use cairn_daemon::telemetry::init_logs;
 use cairn_fuse_mount::{
     Mount as Mounted, MountConfig, is_mount, journal_links, previous_arguments, remount,
 };
-use clap::Args;
+use cairn_protocol::config::path;
+use clap::{Args, ValueHint};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::timeout;
 
 use self::encryption::PlainDirectories;
 use self::options::Options;
+use self::source::Source;
 use super::{ignores_hangups, unless_interrupted};
 use crate::cluster;
 use crate::global::Global;
 use crate::output::quoted;
-use crate::session::{Ending, complain, told};
+use crate::session::{Ending, Usage, complain, told};
 
 pub(crate) use self::helper::as_helper;
 pub(super) use self::journal::check_nothing_waits;
@@ -41,16 +45,20 @@ const LOOK: Duration = Duration::from_millis(50);
 /// How long mount(8) waits for the cluster without `_netdev`, as it does for NFS.
 const HELPER_RETRY: Duration = Duration::from_secs(120);
 
-/// Mount the cluster on an empty directory.
+/// Mount the cluster, or one directory of it, on an empty directory.
 ///
 /// The command returns when the mount is ready. `dfs umount MOUNTPOINT` flushes all pending changes
 /// and unmounts; in the foreground, Ctrl-C does the same. While the cluster does not respond, file
-/// operations block, and fail after --timeout. A second mount of the same cluster is refused; use
+/// operations block, and fail after --timeout. A second mount of the same files is refused; use
 /// `mount --bind` for another path.
 #[derive(Debug, Args)]
 pub(crate) struct Mount {
-    /// Empty directory to mount on.
-    #[arg(required_unless_present_any = ["pending", "replay"])]
+    /// Empty directory to mount on. A source before it selects one directory of the cluster:
+    /// cairn:/PATH, cairn://NAME/PATH or NAMENODES:/PATH.
+    #[arg(value_name = "MOUNTPOINT", value_hint = ValueHint::DirPath, required_unless_present_any = ["pending", "replay"])]
+    operands: Vec<OsString>,
+    /// The last operand, as a local path.
+    #[arg(skip)]
     mountpoint: Option<PathBuf>,
     /// Do not mount. List your journals that hold uncommitted changes, or those of MOUNTPOINT.
     /// Root sees those of all users.
@@ -109,6 +117,15 @@ pub(crate) struct Mount {
 impl Mount {
     pub(crate) async fn run(mut self, global: &Global) -> anyhow::Result<Ending> {
         let mut global = global.clone();
+        self.mountpoint = match self.operands.last().map(|it| path::resolve(it.into())) {
+            Some(Err(error)) => return Usage::error(format!("the mount point {error}")),
+            resolved => resolved.and_then(Result::ok),
+        };
+        if let Some(cluster) = self.source()?.and_then(|it| Source::parse(it).cluster)
+            && self.source.is_none()
+        {
+            global.cluster = cluster.split(',').map(str::to_owned).collect();
+        }
         let is_complete = self.succession.systemd || self.options.iter().any(|it| it == "defaults");
         if self.succession.takeover
             && self.foreground
@@ -202,18 +219,32 @@ impl Mount {
             .expect("only --pending and --replay need none")
     }
 
+    /// The word that the user or mount(8) has put before the mount point.
+    fn source(&self) -> anyhow::Result<Option<&str>> {
+        match &self.operands[..] {
+            [] | [_] => Ok(self.source.as_deref().filter(|it| !it.is_empty())),
+            [source, _] if source.to_str().is_some_and(|it| it.contains(":/")) => {
+                Ok(source.to_str())
+            }
+            _ => Usage::error(
+                "give a mount point, and before it at most a source such as cairn:/home",
+            ),
+        }
+    }
+
     fn config(&self, global: &Global, options: &Options) -> anyhow::Result<MountConfig> {
         let of_cluster = match &global.cluster[..] {
             // Not a word that a file here may have as its name: mount(8) would show that.
             [] => "cairn:/".to_owned(),
             several => several.join(","),
         };
-        let named = self.source.clone().filter(|word| !word.is_empty());
-        let source = named.unwrap_or(of_cluster);
+        let source = self.source()?.map_or(of_cluster, str::to_owned);
+        let directory = self.source()?.and_then(|it| Source::parse(it).directory);
         // Without a trailing slash, this sends no request to a mount that is there.
         let mountpoint = std::fs::canonicalize(PathBuf::from_iter(self.mountpoint()))
             .with_context(|| format!("access {}", self.mountpoint().display()))?;
         let mut config = MountConfig::new(mountpoint, source);
+        config.directory = directory.map(Into::into);
         config.allow_other = options.allow_other || rustix::process::geteuid().is_root();
         config.is_allow_other_implied = config.allow_other && !options.allow_other;
         config.is_unshared = options.is_unshared()?;
@@ -277,8 +308,11 @@ impl Mount {
             Ok(fs) => fs?,
             Err(ending) => return Ok(ending),
         };
+        let (caller, _) = fs.who_am_i().await?;
+        // The kernel then refuses a change before the mount could acknowledge it.
+        config.read_only |= caller.scope.is_some_and(|it| it.is_read_only);
         anyhow::ensure!(
-            !(uses_agent && fs.asker().uid == 0 && fs.who_am_i().await?.0.uid != 0),
+            !(uses_agent && fs.asker().uid == 0 && caller.uid != 0),
             "root is not the cluster's superuser on this machine, so its mount cannot serve other users: \
              run `sudo dfs join` again with --superuser, or let each user mount the cluster"
         );

@@ -32,6 +32,9 @@ enum QuotaCommand {
         /// Most bytes across all replicas, such as 30G: with three replicas, that holds 10G of files.
         #[arg(long, value_name = "SIZE", group = "limits")]
         space: Option<ByteSize>,
+        /// Set the limits for each present or future directory directly below, unless it has its own.
+        #[arg(long)]
+        each_child: bool,
         /// Directories to limit.
         #[arg(required = true)]
         paths: Vec<OsString>,
@@ -44,6 +47,9 @@ enum QuotaCommand {
         /// Remove the limit on space.
         #[arg(long)]
         space: bool,
+        /// Remove the limits that --each-child has set.
+        #[arg(long)]
+        each_child: bool,
         /// Directories whose limits to remove.
         #[arg(required = true)]
         paths: Vec<OsString>,
@@ -64,28 +70,32 @@ enum QuotaCommand {
 
 impl Quota {
     pub(crate) async fn run(self, session: &mut Session) -> anyhow::Result<()> {
-        let (names, space, paths) = match self.command {
+        let (names, space, each_child, paths) = match self.command {
             QuotaCommand::Set {
                 names,
                 space,
+                each_child,
                 paths,
             } => {
                 let change = |limit| LimitChange { limit: Some(limit) };
                 (
                     names.map(change),
                     space.map(ByteSize::bytes).map(change),
+                    each_child,
                     paths,
                 )
             }
             QuotaCommand::Clear {
                 names,
                 space,
+                each_child,
                 paths,
             } => {
                 let removal = LimitChange { limit: None };
                 (
                     (names || !space).then_some(removal),
                     (space || !names).then_some(removal),
+                    each_child,
                     paths,
                 )
             }
@@ -103,7 +113,15 @@ impl Quota {
             }
         };
         for path in expand(session, &paths).await {
-            let set = session.fs.set_quota(&path, names, space).await;
+            let set = match each_child {
+                true => {
+                    session
+                        .fs
+                        .set_quota_of_each_child(&path, names, space)
+                        .await
+                }
+                false => session.fs.set_quota(&path, names, space).await,
+            };
             session.check(set);
         }
         Ok(())
@@ -146,6 +164,15 @@ fn print(session: &mut Session, found: &[DirectoryUsage], human: bool) -> std::i
             limit(directory.quota.space, human),
             escape(&directory.path),
         ]);
+        if directory.quota.limits_children() {
+            table.row([
+                "-".to_owned(),
+                limit(directory.quota.each_child_names, false),
+                "-".to_owned(),
+                limit(directory.quota.each_child_space, human),
+                format!("{}/*", escape(&directory.path).trim_end_matches('/')),
+            ]);
+        }
     }
     table.print(&mut session.out, "  ")
 }
@@ -162,6 +189,11 @@ fn print_json(session: &mut Session, found: &[DirectoryUsage]) -> std::io::Resul
             json!(directory.totals.used_space()),
         );
         object.insert("space_quota_bytes".to_owned(), json!(directory.quota.space));
+        let each = directory.quota.of_each_child();
+        if directory.quota.limits_children() {
+            let limits = json!({"name_quota": each.names, "space_quota_bytes": each.space});
+            object.insert("each_child".to_owned(), limits);
+        }
         array.element(&mut session.out, &object.into())?;
     }
     array.end(&mut session.out)

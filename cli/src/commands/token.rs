@@ -17,6 +17,7 @@ use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
 use crate::output::{Align, Table, print_json};
+use crate::scope::ScopeOptions;
 use crate::session::{Session, complain};
 
 /// Issue, list, renew and revoke the tokens that authenticate users to a cluster with
@@ -41,6 +42,11 @@ enum TokenCommand {
         /// How long the token can be renewed.
         #[arg(long, value_name = "TIME", default_value = "168h", value_parser = duration::parse)]
         renewable: Duration,
+        #[command(flatten)]
+        scope: ScopeOptions,
+        /// What the token is for, as `dfs token list` and the audit log show it.
+        #[arg(long, value_name = "TEXT")]
+        name: Option<String>,
         /// Allow the bearer to act as any user, as a mount that serves all users of a machine must.
         #[arg(long)]
         acts_for_others: bool,
@@ -104,19 +110,23 @@ impl Token {
                 bearer,
                 lifetime,
                 renewable,
+                scope,
+                name,
                 acts_for_others,
                 s3,
                 out,
                 hadoop,
                 renewer,
             } => {
+                let scope = scope.scope()?;
                 let bearer = match bearer {
                     Some(name) => bearer_named(session, &name).await?,
                     None => session.fs.who_am_i().await?.0,
                 };
                 let wish = TokenWish {
                     user: user_name(session, bearer.uid).await?,
-                    bearer,
+                    bearer: Caller { scope, ..bearer },
+                    name: name.unwrap_or_default(),
                     lifetime,
                     renewable,
                     acts_for_others,
@@ -127,10 +137,9 @@ impl Token {
                 }
                 let (token, info) = if s3 {
                     let S3Key { info, secret, .. } = session.fs.issue_s3_key(wish).await?;
-                    // Some clients refuse an access key of fewer than 3 characters.
-                    let id = info.id;
+                    let id = info.access_key();
                     (
-                        format!("export AWS_ACCESS_KEY_ID={id:03} AWS_SECRET_ACCESS_KEY={secret}"),
+                        format!("export AWS_ACCESS_KEY_ID={id} AWS_SECRET_ACCESS_KEY={secret}"),
                         info,
                     )
                 } else {
@@ -293,6 +302,8 @@ async fn list(session: &mut Session, json: bool) -> anyhow::Result<()> {
         Align::Left,
         Align::Left,
         Align::Left,
+        Align::Left,
+        Align::Left,
     ]);
     table.row(
         [
@@ -302,6 +313,8 @@ async fn list(session: &mut Session, json: bool) -> anyhow::Result<()> {
             "EXPIRES",
             "RENEWABLE UNTIL",
             "STATE",
+            "NAME",
+            "SCOPE",
         ]
         .map(str::to_owned),
     );
@@ -313,6 +326,12 @@ async fn list(session: &mut Session, json: bool) -> anyhow::Result<()> {
             date(info.expires_at_ms),
             date(info.renewable_until_ms),
             state(info),
+            info.name.escape_debug().to_string(),
+            info.bearer
+                .scope
+                .as_ref()
+                .map(ToString::to_string)
+                .unwrap_or_default(),
         ]);
     }
     Ok(table.print(&mut session.out, "  ")?)
@@ -328,8 +347,12 @@ fn state(info: &TokenInfo) -> String {
 }
 
 fn object(info: &TokenInfo) -> Value {
+    let scope = info.bearer.scope.clone().unwrap_or_default();
     json!({
         "id": info.id,
+        "name": info.name,
+        "paths": Vec::from_iter(scope.paths.iter().map(|it| String::from_utf8_lossy(it))),
+        "read_only": scope.is_read_only,
         "user": info.user,
         "uid": info.bearer.uid,
         "gid": info.bearer.gid,

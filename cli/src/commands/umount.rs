@@ -91,10 +91,11 @@ fn store(mountpoint: &Path) -> anyhow::Result<(Unmounting, bool)> {
     if let Err(error) = &stored
         && matches!(
             Errno::from_io_error(error),
-            Some(Errno::NOTCONN | Errno::ACCESS)
+            Some(Errno::NOTCONN | Errno::ACCESS | Errno::STALE)
         )
     {
-        // Its process is dead, or it is a user's who keeps all others out: the kernel has the rest stored when it lets go.
+        // Its process is dead, its user keeps all others out, or its directory was deleted. The
+        // process stores the rest when the kernel lets go.
         return Ok((unmounting, false));
     }
     stored.with_context(|| {

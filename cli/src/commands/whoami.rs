@@ -38,7 +38,7 @@ pub(crate) async fn print(session: &mut Session, with_details: bool) -> anyhow::
         caller.uid,
         caller.gid
     )?;
-    if let Some(info) = reply.token {
+    if let Some(info) = &reply.token {
         write!(
             out,
             " by token {}, valid until {}",
@@ -50,7 +50,15 @@ pub(crate) async fn print(session: &mut Session, with_details: bool) -> anyhow::
     if !with_details {
         return Ok(());
     }
-    for (label, value) in [("login", reply.source), ("subject", reply.subject)] {
+    if let Some(scope) = &caller.scope {
+        writeln!(out, "scope: {scope}")?;
+    }
+    let name = reply.token.map(|it| it.name).unwrap_or_default();
+    for (label, value) in [
+        ("token name", name),
+        ("login", reply.source),
+        ("subject", reply.subject),
+    ] {
         if !value.is_empty() {
             writeln!(out, "{label}: {}", value.escape_debug())?;
         }

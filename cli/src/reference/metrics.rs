@@ -6,7 +6,7 @@
 use super::{markdown, read};
 
 /// Heading, name prefix and source file of each group of metrics.
-const GROUPS: [(&str, &str, &str); 9] = [
+const GROUPS: [(&str, &str, &str); 10] = [
     (
         "Cluster",
         "dfs_ROLE_cluster",
@@ -27,6 +27,7 @@ const GROUPS: [(&str, &str, &str); 9] = [
         "dfs_ROLE",
         "gateway/src/monitor/cluster_metrics/mirrors.rs",
     ),
+    ("Quotas", "dfs_quota", "gateway/src/monitor/quotas.rs"),
     ("Namenode", "dfs_namenode", "namenode/src/metrics.rs"),
     ("Datanode", "dfs_datanode", "datanode/src/metrics.rs"),
     ("HTTP", "dfs_ROLE", "gateway/src/metrics.rs"),
@@ -38,7 +39,7 @@ const INTRODUCTION: &str = "\
 Namenodes and datanodes serve `/metrics` on their HTTP ports, in the OpenMetrics text format. `ROLE` stands for
 `namenode` or `datanode`, whichever process serves the metric. Where a description says \"by method\" or similar,
 the metric has one label of that name, and appears only after its first sample. The tracing metrics exist while
-tracing is on.
+tracing is on. Only [the superuser's scrape](../guide/quotas.md#watch-quotas) gets the metrics of quotas.
 
 The cluster metrics are the figures of `dfs status`. A process exports them only once it knows their values. While
 the cluster does not answer, most keep their last values. `deploy/prometheus` has alerting rules, and

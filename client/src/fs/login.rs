@@ -138,7 +138,9 @@ impl FileSystem {
             token: self.token_request(wish),
             renewer: renewer.to_owned(),
         };
-        self.ask(Method::IssueDelegationToken, &request).await
+        let grant: LoginGrant = self.ask(Method::IssueDelegationToken, &request).await?;
+        self.check_scoped(&request.token, &grant.info).await?;
+        Ok(grant)
     }
 
     #[doc(hidden)]

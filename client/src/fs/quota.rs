@@ -25,8 +25,44 @@ impl FileSystem {
             location,
             names,
             space,
+            ..SetQuota::default()
         });
         self.context.change(&subject, set).await.map(drop)
+    }
+
+    /// Like [`Self::set_quota`], for each present or future directory directly in this one. A
+    /// directory's own limit takes precedence.
+    pub async fn set_quota_of_each_child(
+        &self,
+        place: impl Into<Place>,
+        names: Option<LimitChange>,
+        space: Option<LimitChange>,
+    ) -> Result<()> {
+        // A namenode of 0.5.0 would ignore the limits.
+        if self.feature_level() < cairn_protocol::level::V0_6 {
+            return Err(super::tokens::needs_level_17("a quota for each child"));
+        }
+        let (location, subject) = place.into().resolve()?;
+        let set = OperationKind::SetQuota(SetQuota {
+            location,
+            each_child_names: names,
+            each_child_space: space,
+            ..SetQuota::default()
+        });
+        self.context.change(&subject, set).await.map(drop)
+    }
+
+    /// The 100 directories that have used most of a limit, fullest first. Only the superuser may
+    /// ask. Cancel-safe.
+    pub async fn fullest_quotas(&self) -> Result<Vec<DirectoryUsage>> {
+        let query = QueryKind::ListQuotas(ListQuotas {
+            after: 0,
+            fullest: true,
+        });
+        match self.context.query(&Subject::Cluster, query).await? {
+            QueryResult::QuotaListing(page) => Ok(page.directories),
+            _ => Err(Error::unexpected(&Subject::Cluster)),
+        }
     }
 
     /// The totals and limits of a directory, in constant time. With `largest`, also its largest
@@ -74,7 +110,10 @@ impl FileSystem {
         let mut all: Vec<DirectoryUsage> = Vec::new();
         loop {
             let after = all.last().map_or(0, |last| last.inode);
-            let query = QueryKind::ListQuotas(ListQuotas { after });
+            let query = QueryKind::ListQuotas(ListQuotas {
+                after,
+                fullest: false,
+            });
             match self.context.query(&Subject::Cluster, query).await? {
                 QueryResult::QuotaListing(page) if page.directories.is_empty() => return Ok(all),
                 QueryResult::QuotaListing(page) => all.extend(page.directories),

@@ -15,11 +15,11 @@ use crate::error::{Error, Result, Subject};
 use crate::fs::FileSystem;
 
 /// What a new token shall be.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct TokenWish {
     /// Name of its user, for people and HTTP clients.
     pub user: String,
-    /// Its user.
+    /// Its user, with the scope that it is to have.
     pub bearer: Caller,
     /// How long it is good, unless it is renewed.
     pub lifetime: Duration,
@@ -27,6 +27,8 @@ pub struct TokenWish {
     pub renewable: Duration,
     /// Its bearer may speak for others.
     pub acts_for_others: bool,
+    /// Says what it is for; may be empty.
+    pub name: String,
 }
 
 /// Which token is meant.
@@ -38,6 +40,15 @@ pub enum TokenName {
     Token(UserToken),
 }
 
+pub(super) fn needs_level_17(what: &str) -> Error {
+    let message =
+        format!("{what} needs feature level 17: upgrade all nodes, and run `dfs admin upgrade`");
+    Error::Refused {
+        subject: Subject::Cluster,
+        failure: Failure::new(ErrorCode::NotSupported, message),
+    }
+}
+
 fn milliseconds(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
@@ -47,6 +58,7 @@ impl FileSystem {
     pub async fn issue_token(&self, wish: TokenWish) -> Result<(UserToken, TokenInfo)> {
         let request = self.token_request(wish);
         let reply: IssueTokenReply = self.ask(Method::IssueToken, &request).await?;
+        self.check_scoped(&request, &reply.info).await?;
         let malformed = |failure: Failure| Error::Refused {
             subject: Subject::Cluster,
             failure: Failure::new(ErrorCode::Malformed, failure.message),
@@ -57,8 +69,24 @@ impl FileSystem {
 
     /// A new token in the form of an S3 key.
     pub async fn issue_s3_key(&self, wish: TokenWish) -> Result<S3Key> {
-        self.ask(Method::IssueS3Key, &self.token_request(wish))
-            .await
+        let request = self.token_request(wish);
+        let key: S3Key = self.ask(Method::IssueS3Key, &request).await?;
+        self.check_scoped(&request, &key.info).await?;
+        Ok(key)
+    }
+
+    /// A leader of 0.5.0 ignores the scope in a request, and issues a token with all rights.
+    pub(super) async fn check_scoped(
+        &self,
+        request: &IssueTokenRequest,
+        issued: &TokenInfo,
+    ) -> Result<()> {
+        let wanted = request.bearer.scope.as_ref().map(|it| it.normalised());
+        if wanted.is_none_or(|it| it == Ok(None)) || issued.bearer.scope.is_some() {
+            return Ok(());
+        }
+        self.revoke_token(TokenName::Id(issued.id)).await?;
+        Err(needs_level_17("a scope"))
     }
 
     /// The secret of an S3 key, for a node whose certificate has the role `s3`.
@@ -78,6 +106,7 @@ impl FileSystem {
             lifetime_ms: milliseconds(wish.lifetime),
             renewable_ms: milliseconds(wish.renewable),
             acts_for_others: wish.acts_for_others,
+            name: wish.name,
         }
     }
 

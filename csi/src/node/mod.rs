@@ -18,12 +18,15 @@ use crate::access::Access;
 use crate::error::{Code, CsiError, Result};
 use crate::in_flight::InFlight;
 use crate::messages::{
-    Empty, PublishRequest, StatsReply, TargetRequest, VolumeCondition, VolumeUsage, signed,
+    Empty, HealthProblem, HealthReply, PublishRequest, StatsReply, TargetRequest, VolumeCondition,
+    VolumeHealth, VolumeUsage, signed,
 };
 use crate::name::Name;
 
 const UNIT_BYTES: i32 = 1;
 const UNIT_INODES: i32 = 2;
+const DEGRADED: i32 = 1;
+const INACCESSIBLE: i32 = 2;
 
 pub(crate) struct Node {
     volumes: PathBuf,
@@ -111,6 +114,35 @@ impl Node {
         blocking(move || self.inspect(&volume, &request.path)).await
     }
 
+    /// It sends the mount no request, and the path is optional.
+    pub(crate) async fn health(self: Arc<Self>, request: TargetRequest) -> Result<HealthReply> {
+        Name::of_volume(&request.volume_id)?;
+        let problem = |status, reason: &str, message| HealthProblem {
+            status,
+            reason: reason.to_owned(),
+            message,
+        };
+        let unserved = self.check_served().err();
+        let crash = self
+            .crash_since_publishing(&request.path)
+            .filter(|_| !request.path.is_empty());
+        let problems = [
+            unserved.map(|it| problem(INACCESSIBLE, "MountNotRunning", it.message)),
+            crash.map(|it| problem(DEGRADED, "MountCrashed", it)),
+        ];
+        let health = VolumeHealth {
+            volume_id: request.volume_id,
+            problems: problems.into_iter().flatten().collect(),
+        };
+        Ok(HealthReply { health })
+    }
+
+    fn crash_since_publishing(&self, path: &str) -> Option<String> {
+        let earlier = self.earlier_crashes().get(path).copied().flatten();
+        (self.last_crash() != earlier)
+            .then(|| "the node's mount crashed: files that were open fail with EIO, and unsynced changes may be lost".to_owned())
+    }
+
     /// Blocks.
     fn inspect(&self, volume: &Name, path: &str) -> Result<StatsReply> {
         let target = bind::resolve(Path::new(path));
@@ -123,9 +155,7 @@ impl Node {
                 format!("volume {volume} is not published at {path:?}"),
             ));
         }
-        let earlier = self.earlier_crashes().get(path).copied().flatten();
-        let crash = (self.last_crash() != earlier)
-            .then(|| "the node's mount crashed: files that were open fail with EIO, and unsynced changes may be lost".to_owned());
+        let crash = self.crash_since_publishing(path);
         let (usage, problem) = match self.check_served().and_then(|()| usage(&target)) {
             Ok(usage) => (usage, crash),
             // The kubelet ignores a reply without usage.

@@ -50,6 +50,19 @@ fn locate(path: &Path, mounted: &[u8], fstab: &[u8]) -> Mount {
 /// A mount of a cluster answers this extended attribute with the cluster's id, and does not list it.
 pub const CLUSTER_ID_XATTR: &str = "system.cairn.cluster";
 
+/// The same for the path in the cluster of the directory that is mounted. One of 0.5.0 does not answer it.
+pub const MOUNTED_PATH_XATTR: &str = "system.cairn.root";
+
+/// Asks the mount at this point which directory of its cluster it shows. Blocks.
+pub fn mounted_path(point: &Path) -> Result<PathBuf, rustix::io::Errno> {
+    let mut path = [0; 4096];
+    match rustix::fs::getxattr(point, MOUNTED_PATH_XATTR, &mut path) {
+        Ok(length) => Ok(OsString::from_vec(path[..length].to_vec()).into()),
+        Err(rustix::io::Errno::NODATA | rustix::io::Errno::NOTSUP) => Ok("/".into()),
+        Err(errno) => Err(errno),
+    }
+}
+
 /// A line of proc_pid_mountinfo(5).
 #[derive(Clone, Debug)]
 pub struct MountEntry {

@@ -19,6 +19,8 @@ pub(crate) struct IdMap {
     pub(crate) remote: Caller,
     /// Whether other local users can use the mount. Some may share the user's primary group.
     pub(crate) admits_others: bool,
+    /// The mount's top directory.
+    pub(crate) root: InodeId,
 }
 
 fn swap(id: u32, [first, second]: [u32; 2]) -> u32 {
@@ -62,7 +64,7 @@ impl IdMap {
     /// The owner and the permissions that the kernel sees. The top directory keeps other local users
     /// out, because the kernel serves much from its caches without a request.
     pub(crate) fn shown_owner_and_mode(&self, inode: &Attributes) -> (u32, u32) {
-        if self.local.is_sole && inode.inode == InodeId::ROOT.0 {
+        if self.local.is_sole && inode.inode == self.root.0 {
             (self.local.uid, inode.mode & 0o7000 | 0o700)
         } else {
             (self.swap_uid(inode.uid), inode.mode & 0o7777)

@@ -29,6 +29,7 @@ impl Requester {
             umask: self.umask,
             token: Vec::new(),
             session: 0,
+            scope: None,
         }
     }
 

@@ -119,7 +119,7 @@ impl MountedFs {
         let directory = self.inodes.parent(inode).unwrap_or(inode);
         // Unrelated programs share the root, so it reports only the losses of its own files.
         let above = self.known_ancestors(directory).skip(1);
-        let above = above.take_while(|&it| it != InodeId::ROOT);
+        let above = above.take_while(|&it| it != self.root());
         let file = self.inodes.file(inode);
         // A program that has lost a lock can publish nothing anyway, and the others go on working.
         let is_fenced = file.as_ref().is_some_and(|it| it.has_lost_lock());

@@ -371,7 +371,7 @@ impl MountedFs {
     /// The highest known ancestor of a directory below the root, or the directory itself.
     fn top_level(&self, directory: InodeId) -> InodeId {
         self.known_ancestors(directory)
-            .take_while(|&it| it != InodeId::ROOT)
+            .take_while(|&it| it != self.root())
             .last()
             .unwrap_or(directory)
     }
@@ -379,7 +379,10 @@ impl MountedFs {
     /// An inode and the directories in which it and they were last found.
     pub(super) fn known_ancestors(&self, inode: InodeId) -> impl Iterator<Item = InodeId> {
         // Renames by other clients can leave a cycle in the known parents.
-        std::iter::successors(Some(inode), |&below| self.inodes.parent(below)).take(64)
+        std::iter::successors(Some(inode), |&below| {
+            self.inodes.parent(below).filter(|_| below != self.root())
+        })
+        .take(64)
     }
 
     /// Whether an inode can be changed locally. Requests the delegation of its directory if this

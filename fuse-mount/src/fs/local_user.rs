@@ -31,8 +31,8 @@ impl MountedFs {
     /// The format that a successor must be able to read.
     pub(crate) fn state_format(&self) -> u32 {
         match self.id_map().map(|it| it.local.is_sole) {
-            None | Some(false) => FORMAT_WITHOUT_SOLE_USER,
-            Some(true) => FORMAT,
+            None | Some(false) if self.root.is_none() => FORMAT_WITHOUT_SOLE_USER,
+            _ => FORMAT,
         }
     }
 
@@ -80,6 +80,7 @@ impl MountedFs {
         });
         let allow_other = existing.map_or(config.allow_other, |it| it.allow_other);
         let map = IdMap {
+            root: self.root(),
             admits_others: allow_other && !local.is_sole,
             local,
             remote,

@@ -110,7 +110,11 @@ impl MountedFs {
         if matches!(name, b"." | b"..") {
             return Box::pin(self.lookup_by_number(parent, name == b"..")).await;
         }
-        let found = self.lookup_name(parent, name).await?;
+        let found = self.lookup_name(parent, name).await;
+        if matches!(found, Err(Errno::ENOENT)) && parent == self.root() {
+            Box::pin(self.check_root(parent)).await?;
+        }
+        let found = found?;
         self.inodes.note_parent(InodeId(found.inode), parent);
         Ok(found)
     }
@@ -177,7 +181,7 @@ impl MountedFs {
     /// Returns the attributes of an inode. While the cluster is unreachable the root keeps its last
     /// known attributes: otherwise no program could request a sync or unmount cleanly.
     pub async fn attributes(&self, inode: InodeId) -> Outcome<Attributes> {
-        if inode != InodeId::ROOT {
+        if inode != self.root() {
             return self.attributes_now(inode).await;
         }
         let before = self.inodes.last_attributes(inode);
@@ -271,8 +275,15 @@ impl MountedFs {
 
     /// Returns the parent of a directory.
     pub async fn parent(&self, inode: InodeId) -> Outcome<u64> {
-        let attributes = self.attributes(inode).await?;
-        Ok(attributes.parent.max(InodeId::ROOT.0))
+        Ok(self.parent_of(&self.attributes(inode).await?))
+    }
+
+    /// The root is its own parent.
+    pub(crate) fn parent_of(&self, directory: &Attributes) -> u64 {
+        match directory.inode == self.root().0 {
+            true => directory.inode,
+            false => directory.parent.max(InodeId::ROOT.0),
+        }
     }
 
     /// The attributes of an exclusive inode, including buffered writes and pending access times.

@@ -41,6 +41,7 @@ mod readdir;
 mod recovery;
 mod remove;
 mod rename;
+mod root;
 mod shutdown;
 mod snapshots;
 mod sqlite_shm;
@@ -56,7 +57,7 @@ use crate::config::CACHE_BYTES_DEFAULT;
 use crate::locks::local::LocalLocks;
 use cairn_client::{CacheScope, SharedDelegations};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use cairn_client::{FileSystem, Place};
@@ -99,6 +100,10 @@ const FILES_MAX: usize = 64;
 #[derive(Debug)]
 pub struct MountedFs {
     pub(crate) client: FileSystem,
+    /// Absent if the whole cluster is mounted.
+    pub(crate) root: Option<crate::record::Root>,
+    /// The log has said so.
+    is_root_deleted: AtomicBool,
     pub(crate) inodes: InodeTable,
     directories: Directories,
     /// Notified by the feed subscriber when a directory that the kernel knows may have been
@@ -175,6 +180,8 @@ impl MountedFs {
             scope: CacheScope::new(&client),
             paths: StalePaths::default(),
             client,
+            root: None,
+            is_root_deleted: AtomicBool::new(false),
             ledger: inodes.ledger(),
             inodes,
             directories: Directories::default(),

@@ -248,7 +248,7 @@ impl MountedFs {
         }
         let unprotected = self
             .known_ancestors(directory)
-            .filter(|&it| it != InodeId::ROOT && !self.is_shared(it));
+            .filter(|&it| it != self.root() && !self.is_shared(it));
         let places = unprotected.filter_map(|it| Some((it, self.inodes.place(it)?)));
         let lookups = Vec::from_iter(
             places

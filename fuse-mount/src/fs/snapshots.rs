@@ -1,6 +1,5 @@
 //! Flushes the mount's buffered changes when the cluster is about to take a snapshot.
 
-use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::feed::{Change, ChangeSet};
 use futures::{StreamExt, stream};
 use tokio::time::timeout;
@@ -31,7 +30,7 @@ impl MountedFs {
                 stream::iter(dirty)
                     .for_each_concurrent(FILES_MAX, |file| async move { file.try_commit().await })
                     .await;
-                let is_stored = self.store_closed(InodeId::ROOT).await.is_ok()
+                let is_stored = self.store_closed(self.root()).await.is_ok()
                     && !self.inodes.files().iter().any(|file| file.is_retrying());
                 self.write_behind.wait_all_flushed().await;
                 // The demotion of a mirror relies on the confirmation.

@@ -97,7 +97,7 @@ impl MountedFs {
 
     /// Syncs the root, which reports the write-back errors of the whole mount.
     pub async fn sync_names(&self) -> Outcome<()> {
-        self.sync_directory(InodeId::ROOT).await
+        self.sync_directory(self.root()).await
     }
 
     /// Tries to commit the files below a directory whose close failed, or that were written through
@@ -106,7 +106,7 @@ impl MountedFs {
         let mut left = self.ledger.files_in_memory();
         left.retain(|&file| {
             let path = Vec::from_iter(self.known_ancestors(file));
-            path.contains(&directory) || !path.contains(&InodeId::ROOT)
+            path.contains(&directory) || !path.contains(&self.root())
         });
         let stored = stream::iter(left)
             .map(|inode| self.store(inode))
@@ -149,14 +149,15 @@ impl MountedFs {
     /// Records a write-back error for these inodes and all directories above them. With
     /// `fails_names`, the next new name in each fails too, so that a running job publishes no marker.
     pub(crate) async fn record_loss(&self, mut inodes: BTreeSet<InodeId>, fails_names: bool) {
-        let is_in_root = inodes.contains(&InodeId::ROOT);
+        let is_in_root = inodes.contains(&self.root());
         let mut unvisited = Vec::from_iter(inodes.iter().copied());
         while let Some(inode) = unvisited.pop() {
             self.ledger
-                .record_error(inode, fails_names && (inode != InodeId::ROOT || is_in_root));
+                .record_error(inode, fails_names && (inode != self.root() || is_in_root));
             self.write_behind.publish_loss(&self.ledger);
             let parent = match self.inodes.parent(inode) {
-                None if inode != InodeId::ROOT => self
+                _ if inode == self.root() => None,
+                None => self
                     .client
                     .stat_link(inode)
                     .await

@@ -6,7 +6,7 @@
 //! every permission check, so the mount caches which inodes have none.
 
 use cairn_client::AttributeChange;
-use cairn_daemon::disk::CLUSTER_ID_XATTR;
+use cairn_daemon::disk::{CLUSTER_ID_XATTR, MOUNTED_PATH_XATTR};
 use cairn_protocol::ErrorCode;
 use cairn_protocol::acl::{self, Tag};
 use cairn_protocol::ids::InodeId;
@@ -59,6 +59,8 @@ impl MountedFs {
     pub async fn get_xattr(&self, inode: InodeId, name: &[u8]) -> Outcome<Vec<u8>> {
         if name == CLUSTER_ID_XATTR.as_bytes() {
             return Ok(self.client.cluster_id().to_vec());
+        } else if name == MOUNTED_PATH_XATTR.as_bytes() {
+            return Box::pin(self.root_path()).await;
         }
         if self.write_behind.is_bare(inode) {
             return Err(Errno::ENODATA);

@@ -42,6 +42,14 @@ pub(super) fn kernel_inode(inode: u64) -> INodeNo {
     INodeNo(export_inode(inode))
 }
 
+/// The number by which requests and notifications name an inode. That of a mount's root is fixed.
+pub(super) fn node_id(inode: InodeId, root: InodeId) -> INodeNo {
+    match inode == root {
+        true => INodeNo::ROOT,
+        false => kernel_inode(inode.0),
+    }
+}
+
 pub(super) fn file_type(kind: i32) -> FileType {
     match InodeKind::try_from(kind) {
         Ok(InodeKind::Directory) => FileType::Directory,

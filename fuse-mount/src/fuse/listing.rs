@@ -56,7 +56,7 @@ impl Adapter {
             };
             if let Some(own) = own {
                 let directory = FileType::Directory;
-                let parent = kernel_inode(own.parent.max(1));
+                let parent = kernel_inode(fs.parent_of(&own));
                 if offset == 0 && reply.add(inode, 1, directory, ".")
                     || offset <= 1 && reply.add(parent, 2, directory, "..")
                 {

@@ -65,6 +65,14 @@ pub(crate) struct Adapter {
 }
 
 impl Adapter {
+    /// The inverse of [`convert::node_id`]. Each request begins with this.
+    fn number(&self, node: INodeNo) -> INodeNo {
+        match node {
+            INodeNo::ROOT => INodeNo(self.fs.root().0),
+            other => other,
+        }
+    }
+
     fn note_new_name(&self, request: &Request, parent: INodeNo, name: &OsStr) {
         let target = Target::Name(parent.0, name.as_bytes());
         self.fs.activity.note_write(Thread(request.pid()), target);

@@ -6,9 +6,10 @@ use std::os::unix::ffi::OsStrExt;
 use std::sync::mpsc;
 use std::thread;
 
-use super::convert::kernel_inode;
+use super::convert::node_id;
 use super::size::raise_size;
 use crate::coherence::invalidate::{Invalidation, InvalidationQueue, InvalidationRequest};
+use cairn_protocol::ids::InodeId;
 use fuser::Notifier;
 
 /// Dispatches invalidations until every invalidator is dropped. Names, sizes and each file range
@@ -42,30 +43,35 @@ pub(crate) fn pass_on(mut forgets: InvalidationQueue, notify: impl Fn(Invalidati
     });
 }
 
-pub(crate) fn notify(forget: InvalidationRequest, notifier: &Notifier, device: &OwnedFd) {
+pub(crate) fn notify(
+    forget: InvalidationRequest,
+    notifier: &Notifier,
+    device: &OwnedFd,
+    root: InodeId,
+) {
     let sent = match &forget.what {
         Invalidation::Pages { inode, from } => {
             let from = i64::try_from(*from).unwrap_or(i64::MAX);
-            notifier.inval_inode(kernel_inode(inode.0), from, 0)
+            notifier.inval_inode(node_id(*inode, root), from, 0)
         }
         Invalidation::PagesOf { inode, from, to } => {
             let length = to.saturating_sub(*from);
             match (i64::try_from(*from), i64::try_from(length)) {
                 // A length of 0 would mean the rest of the file.
                 (Ok(from), Ok(length @ 1..)) => {
-                    notifier.inval_inode(kernel_inode(inode.0), from, length)
+                    notifier.inval_inode(node_id(*inode, root), from, length)
                 }
                 _ => Ok(()),
             }
         }
         // A negative offset invalidates no pages.
-        Invalidation::Attributes { inode } => notifier.inval_inode(kernel_inode(inode.0), -1, 0),
+        Invalidation::Attributes { inode } => notifier.inval_inode(node_id(*inode, root), -1, 0),
         // Expire the entry, so that its next use looks it up again. Dropping it would take the path
         // away from a program whose working directory it is, even if the name still refers to the
         // same inode. Kernels before 6.2 can only drop it, so they get this only for the names that an
         // older version has given them.
         Invalidation::Name { parent, name } => {
-            let (parent, name) = (kernel_inode(parent.0), OsStr::from_bytes(name));
+            let (parent, name) = (node_id(*parent, root), OsStr::from_bytes(name));
             match notifier.expire_entry(parent, name) {
                 Err(error) if error.raw_os_error() == Some(libc::ENOTSUP) => {
                     notifier.inval_entry(parent, name)
@@ -74,12 +80,12 @@ pub(crate) fn notify(forget: InvalidationRequest, notifier: &Notifier, device: &
             }
         }
         Invalidation::RemovedName { parent, name } => {
-            notifier.inval_entry(kernel_inode(parent.0), OsStr::from_bytes(name))
+            notifier.inval_entry(node_id(*parent, root), OsStr::from_bytes(name))
         }
         // This mount may have truncated the file by now.
         Invalidation::SmallerSize { .. } if !forget.is_wanted() => Ok(()),
         Invalidation::SmallerSize { inode, size } => {
-            raise_size(device, kernel_inode(inode.0).0, *size)
+            raise_size(device, node_id(*inode, root).0, *size)
         }
     };
     if let Err(error) = sent {

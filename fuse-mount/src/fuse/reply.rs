@@ -14,7 +14,7 @@ use fuser::{
 
 use super::Adapter;
 use super::convert::{
-    alias, cookie, entry_index, file_attr, inode_id, is_alias, kernel_inode, open_flags,
+    alias, cookie, entry_index, file_attr, inode_id, is_alias, kernel_inode, node_id, open_flags,
 };
 use super::dispatch::Refuse;
 use crate::caller::Thread;
@@ -137,7 +137,8 @@ fn reply_entry(
 ) {
     let place = (parent, name.as_bytes());
     let keep_name = name_ttl(fs, answer, place, attributes);
-    let (attr, keep) = attr_with_ttl(fs, answer, attributes);
+    let (mut attr, keep) = attr_with_ttl(fs, answer, attributes);
+    attr.ino = node_id(InodeId(attributes.inode), fs.root());
     fs.inodes.note_named(attributes);
     if name != "." && name != ".." {
         note_name(fs, place, attributes, keep_name);
@@ -259,7 +260,7 @@ pub(super) fn add_entries(
         if offset == 0 && reply.add(attr.ino, 1, ".", &zero, &attr, GENERATION) {
             return None;
         }
-        attr.ino = kernel_inode(own.parent.max(1));
+        attr.ino = kernel_inode(fs.parent_of(own));
         if offset <= 1 && reply.add(attr.ino, 2, "..", &zero, &attr, GENERATION) {
             return None;
         }

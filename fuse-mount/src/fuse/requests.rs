@@ -34,15 +34,18 @@ impl Filesystem for Adapter {
     }
 
     fn lookup(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
+        let parent = self.number(parent);
         self.look_up(request, parent, name, reply);
     }
 
     fn forget(&self, _request: &Request, inode: INodeNo, lookups: u64) {
+        let inode = self.number(inode);
         // No call of `rest`, because one request may name thousands of inodes.
         self.fs.inodes.forget_lookups(inode_id(inode), lookups);
     }
 
     fn getattr(&self, request: &Request, inode: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
+        let inode = self.number(inode);
         let asked = self.fs.tracker.seq();
         if let Some(known) = self.fs.tracker.cached_directory(inode_id(inode))
             && !self.fs.inodes.is_removed(inode_id(inode))
@@ -102,6 +105,7 @@ impl Filesystem for Adapter {
         _kill_suid_gid: bool,
         reply: ReplyAttr,
     ) {
+        let inode = self.number(inode);
         if handle.is_some_and(|it| self.is_lost(it)) {
             return reply.error(fuser::Errno::EIO);
         }
@@ -152,6 +156,7 @@ impl Filesystem for Adapter {
     }
 
     fn readlink(&self, request: &Request, inode: INodeNo, reply: ReplyData) {
+        let inode = self.number(inode);
         let fs = self.fs.clone();
         let work = async move { fs.readlink(inode_id(inode)).await };
         self.answer(request, reply, work, |reply, target| reply.data(&target));
@@ -168,6 +173,7 @@ impl Filesystem for Adapter {
         _owner: Owner,
         reply: ReplyEntry,
     ) {
+        let parent = self.number(parent);
         self.note_new_name(request, parent, name);
         let kind = match mode & libc::S_IFMT {
             libc::S_IFREG | 0 => InodeKind::File,
@@ -198,6 +204,7 @@ impl Filesystem for Adapter {
         _owner: Owner,
         reply: ReplyEntry,
     ) {
+        let parent = self.number(parent);
         self.note_new_name(request, parent, name);
         let (fs, who, bytes) = (
             self.fs.clone(),
@@ -210,6 +217,7 @@ impl Filesystem for Adapter {
     }
 
     fn unlink(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        let parent = self.number(parent);
         let (fs, bytes) = (self.fs.clone(), name.as_bytes().to_vec());
         let who = requester(&self.fs, request);
         let work = async move {
@@ -221,6 +229,7 @@ impl Filesystem for Adapter {
     }
 
     fn rmdir(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        let parent = self.number(parent);
         let (fs, bytes) = (self.fs.clone(), name.as_bytes().to_vec());
         let who = requester(&self.fs, request);
         let work = async move {
@@ -240,6 +249,7 @@ impl Filesystem for Adapter {
         _owner: Owner,
         reply: ReplyEntry,
     ) {
+        let parent = self.number(parent);
         self.note_new_name(request, parent, name);
         let (fs, who, bytes) = (
             self.fs.clone(),
@@ -263,6 +273,8 @@ impl Filesystem for Adapter {
         _owner: Option<Owner>,
         reply: ReplyEmpty,
     ) {
+        let parent = self.number(parent);
+        let new_parent = self.number(new_parent);
         self.move_name(
             request,
             (parent, name),
@@ -280,6 +292,8 @@ impl Filesystem for Adapter {
         name: &OsStr,
         reply: ReplyEntry,
     ) {
+        let inode = self.number(inode);
+        let parent = self.number(parent);
         self.note_new_name(request, parent, name);
         let (fs, bytes) = (self.fs.clone(), name.as_bytes().to_vec());
         self.answer_entry(request, reply, (parent, name), async move {
@@ -299,6 +313,7 @@ impl Filesystem for Adapter {
         _owner: Owner,
         reply: ReplyCreate,
     ) {
+        let parent = self.number(parent);
         self.note_new_name(request, parent, name);
         let (fs, bytes, who) = (
             self.fs.clone(),
@@ -325,6 +340,7 @@ impl Filesystem for Adapter {
         _owner: Owner,
         reply: ReplyCreate,
     ) {
+        let parent = self.number(parent);
         let (fs, who) = (self.fs.clone(), maker(&self.fs, request, umask));
         self.answer_created(request, reply, flags, async move {
             let made = fs.create_unnamed(who, inode_id(parent), mode & 0o7777);
@@ -340,6 +356,7 @@ impl Filesystem for Adapter {
         _kill_suid_gid: bool,
         reply: ReplyOpen,
     ) {
+        let inode = self.number(inode);
         self.open_file(request, inode, flags, reply);
     }
 
@@ -354,6 +371,7 @@ impl Filesystem for Adapter {
         _owner: Option<LockOwner>,
         reply: ReplyData,
     ) {
+        let inode = self.number(inode);
         self.read_file(request, (inode, handle), offset, size, flags, reply);
     }
 
@@ -369,6 +387,7 @@ impl Filesystem for Adapter {
         _owner: Option<LockOwner>,
         reply: ReplyWrite,
     ) {
+        let inode = self.number(inode);
         self.write_file(
             request,
             (inode, handle),
@@ -387,6 +406,7 @@ impl Filesystem for Adapter {
         owner: LockOwner,
         reply: ReplyEmpty,
     ) {
+        let inode = self.number(inode);
         self.close_descriptor(request, inode, handle, owner, reply);
     }
 
@@ -400,6 +420,7 @@ impl Filesystem for Adapter {
         _flush: bool,
         reply: ReplyEmpty,
     ) {
+        let inode = self.number(inode);
         if self.is_lost(handle) {
             self.fs.release_lost(handle.0);
             return reply.error(fuser::Errno::EIO);
@@ -428,6 +449,7 @@ impl Filesystem for Adapter {
         _pid: u32,
         reply: ReplyLock,
     ) {
+        let inode = self.number(inode);
         if self.is_lost(handle) {
             return reply.error(fuser::Errno::EIO);
         }
@@ -458,6 +480,7 @@ impl Filesystem for Adapter {
         sleep: bool,
         reply: ReplyEmpty,
     ) {
+        let inode = self.number(inode);
         if self.is_lost(handle) {
             return reply.error(fuser::Errno::EIO);
         }
@@ -478,6 +501,7 @@ impl Filesystem for Adapter {
         sleep: bool,
         reply: ReplyEmpty,
     ) {
+        let inode = self.number(inode);
         if self.is_lost(handle) {
             return reply.error(fuser::Errno::EIO);
         }
@@ -500,6 +524,7 @@ impl Filesystem for Adapter {
         _: bool,
         reply: ReplyEmpty,
     ) {
+        let inode = self.number(inode);
         if self.is_lost(handle) {
             return reply.error(fuser::Errno::EIO);
         }
@@ -509,8 +534,10 @@ impl Filesystem for Adapter {
     }
 
     fn opendir(&self, request: &Request, inode: INodeNo, _flags: OpenFlags, reply: ReplyOpen) {
+        let inode = self.number(inode);
         let fs = self.fs.clone();
         let work = async move {
+            Box::pin(fs.check_root(inode_id(inode))).await?;
             fs.check_directories(inode_id(inode)).await?;
             fs.paths.end_retry(Thread::current());
             Ok(FileHandle(fs.open_directory(inode_id(inode))))
@@ -528,6 +555,7 @@ impl Filesystem for Adapter {
         offset: u64,
         reply: ReplyDirectory,
     ) {
+        let inode = self.number(inode);
         self.list(request, inode, handle, offset, reply);
     }
 
@@ -539,6 +567,7 @@ impl Filesystem for Adapter {
         offset: u64,
         reply: ReplyDirectoryPlus,
     ) {
+        let inode = self.number(inode);
         self.list_with_attributes(request, inode, handle, offset, reply);
     }
 
@@ -563,6 +592,7 @@ impl Filesystem for Adapter {
         _: bool,
         reply: ReplyEmpty,
     ) {
+        let inode = self.number(inode);
         if self.fs.lineage.is_lost(handle.0) {
             return reply.error(fuser::Errno::EIO);
         }
@@ -572,6 +602,7 @@ impl Filesystem for Adapter {
     }
 
     fn statfs(&self, request: &Request, inode: INodeNo, reply: ReplyStatfs) {
+        let inode = self.number(inode);
         self.report_space(request, inode, reply);
     }
 
@@ -585,6 +616,7 @@ impl Filesystem for Adapter {
         _position: u32,
         reply: ReplyEmpty,
     ) {
+        let inode = self.number(inode);
         let mode = match flags {
             0 => XattrMode::Set,
             libc::XATTR_CREATE => XattrMode::Create,
@@ -610,6 +642,7 @@ impl Filesystem for Adapter {
         size: u32,
         reply: ReplyXattr,
     ) {
+        let inode = self.number(inode);
         if name == pause::PARK_XATTR {
             reply.error(fuser::Errno::ENODATA);
             return self.gate.pass();
@@ -626,6 +659,7 @@ impl Filesystem for Adapter {
     }
 
     fn listxattr(&self, request: &Request, inode: INodeNo, size: u32, reply: ReplyXattr) {
+        let inode = self.number(inode);
         let fs = self.fs.clone();
         let uid = request.uid().unwrap_or(NOBODY);
         let work = async move { fs.list_xattrs(uid, inode_id(inode)).await };
@@ -635,6 +669,7 @@ impl Filesystem for Adapter {
     }
 
     fn removexattr(&self, request: &Request, inode: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        let inode = self.number(inode);
         let (fs, name) = (self.fs.clone(), name.as_bytes().to_vec());
         let work = async move { fs.remove_xattr(inode_id(inode), &name).await };
         let work = self.changing(inode, None, work);
@@ -651,6 +686,7 @@ impl Filesystem for Adapter {
         mode: i32,
         reply: ReplyEmpty,
     ) {
+        let inode = self.number(inode);
         if self.is_lost(handle) {
             return reply.error(fuser::Errno::EIO);
         }
@@ -702,6 +738,7 @@ impl Filesystem for Adapter {
         whence: i32,
         reply: ReplyLseek,
     ) {
+        let inode = self.number(inode);
         if self.is_lost(handle) {
             return reply.error(fuser::Errno::EIO);
         }
@@ -736,6 +773,8 @@ impl Filesystem for Adapter {
         _flags: CopyFileRangeFlags,
         reply: ReplyWrite,
     ) {
+        let source = self.number(source);
+        let target = self.number(target);
         if self.is_lost(source_handle) || self.is_lost(target_handle) {
             return reply.error(fuser::Errno::EIO);
         }

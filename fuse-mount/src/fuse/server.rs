@@ -199,6 +199,7 @@ impl Standby {
         invalidations: InvalidationQueue,
         is_held: bool,
     ) -> io::Result<Server> {
+        let root = self.server.fs.root();
         let Self {
             server,
             workers,
@@ -224,7 +225,9 @@ impl Standby {
                 if is_held && let Err(error) = sys::isolate_thread(device.as_fd(), descriptor) {
                     tracing::warn!(%error, "this process may not exit if it is killed");
                 }
-                pass_on(invalidations, |request| notify(request, &notifier, &device));
+                pass_on(invalidations, |request| {
+                    notify(request, &notifier, &device, root)
+                });
             })?;
         Ok(server)
     }

@@ -232,7 +232,7 @@ impl InodeTable {
     pub(crate) fn note_attributes(&self, attributes: &Attributes) {
         let inode = InodeId(attributes.inode);
         let mut state = self.lock();
-        if inode == InodeId::ROOT {
+        if inode == state.ledger.root() {
             // The kernel never looks the root up, and never forgets it.
             let root = state.records.update(inode);
             root.lookups = u64::MAX / 2;

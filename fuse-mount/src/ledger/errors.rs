@@ -35,7 +35,7 @@ impl Ledger {
     /// name in it or for it fails too.
     pub(crate) fn record_error(&self, inode: InodeId, fails_names: bool) {
         let mut records = self.lock();
-        records.update(InodeId::ROOT, |it| it.error = Some(SyncError::Unreported));
+        records.update(self.root(), |it| it.error = Some(SyncError::Unreported));
         if records.accepts_error() {
             records.update(inode, |it| {
                 it.error = Some(SyncError::Unreported);
@@ -49,14 +49,14 @@ impl Ledger {
     /// Makes the next fsync of each directory fail, until the root has reported the loss.
     pub(crate) fn record_unplaced_loss(&self) {
         self.lock().unplaced = Some(BTreeSet::new());
-        self.record_error(InodeId::ROOT, false);
+        self.record_error(self.root(), false);
     }
 
     /// Whether an unmount would report a loss.
     pub(crate) fn has_loss(&self) -> bool {
         self.lock()
             .by_inode
-            .get(&InodeId::ROOT)
+            .get(&self.root())
             .is_some_and(|it| it.error.is_some())
     }
 
@@ -96,8 +96,8 @@ impl Ledger {
         let may_have_lost = records.unplaced.as_mut().is_some_and(|it| it.insert(inode));
         records
             .unplaced
-            .take_if(|it| inode == InodeId::ROOT || it.len() >= RECORDS_MAX);
-        if inode == InodeId::ROOT && reported.is_err() {
+            .take_if(|it| inode == self.root() || it.len() >= RECORDS_MAX);
+        if inode == self.root() && reported.is_err() {
             while let Some(&(directory, _)) = records.lost.first() {
                 records.take_losses_in(directory, None);
             }

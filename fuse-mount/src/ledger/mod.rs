@@ -9,7 +9,7 @@ mod receipt;
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
 use cairn_protocol::ids::InodeId;
 
@@ -256,9 +256,18 @@ pub(crate) struct Observation {
 
 /// The lock is held briefly, and no other is taken under it.
 #[derive(Debug, Default)]
-pub(crate) struct Ledger(Mutex<Records>);
+pub(crate) struct Ledger(Mutex<Records>, OnceLock<InodeId>);
 
 impl Ledger {
+    /// Names the directory that answers for the whole mount, before anything is recorded.
+    pub(crate) fn set_root(&self, root: InodeId) {
+        self.1.get_or_init(|| root);
+    }
+
+    pub(crate) fn root(&self) -> InodeId {
+        self.1.get().copied().unwrap_or(InodeId::ROOT)
+    }
+
     fn lock(&self) -> MutexGuard<'_, Records> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -198,7 +198,7 @@ impl Peers {
             false => checked?,
         }
         let (cluster, lock) = (fs.client.cluster_id(), duplicates::lock(config));
-        duplicates::check(config, &cluster, self.replaced.as_deref())?;
+        duplicates::check(config, fs, self.replaced.as_deref(), runtime)?;
         let device = session::mount(config, duplicates::label(config, &cluster))?;
         drop(lock);
         let started = self
@@ -224,6 +224,7 @@ impl Peers {
             allow_other: config.allow_other,
             read_only: config.read_only,
             local_user: fs.id_map().map(|it| it.local.clone()),
+            root: fs.root.clone(),
             arguments: config.takeover.arguments.clone(),
         };
         let standby = Standby::start(

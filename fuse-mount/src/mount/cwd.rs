@@ -13,7 +13,7 @@ use std::process::{ExitCode, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
-use cairn_client::{FileSystem, Place};
+use cairn_client::Place;
 use cairn_protocol::ids::InodeId;
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, StatxFlags, openat, statx};
 use tokio::process::Command;
@@ -46,8 +46,8 @@ pub(super) async fn follow(fs: &MountedFs, mountpoint: &Path, device: &str) {
             let (top, device) = (mountpoint.to_owned(), device.to_owned());
             let found = spawn_blocking(move || working_directories(&top, &device)).await;
             for (inode, shown) in found.unwrap_or_default() {
-                if !leads_to(&fs.client, &shown, inode).await
-                    && let Err(error) = show_anew(&fs.client, mountpoint, inode).await
+                if !leads_to(fs, &shown, inode).await
+                    && let Err(error) = show_anew(fs, mountpoint, inode).await
                 {
                     tracing::debug!(inode, %error, "working directory keeps its old path");
                 }
@@ -74,10 +74,10 @@ fn working_directories(mountpoint: &Path, device: &str) -> BTreeMap<u64, PathBuf
 
 /// Whether a path resolves to this inode. Resolves each component separately, so that a symbolic
 /// link from the old name to the new one does not count.
-async fn leads_to(fs: &FileSystem, path: &Path, inode: u64) -> bool {
-    let mut at = InodeId::ROOT;
+async fn leads_to(fs: &MountedFs, path: &Path, inode: u64) -> bool {
+    let mut at = fs.root();
     for name in path {
-        match fs.stat_link(Place::entry(at, name.as_bytes())).await {
+        match fs.client.stat_link(Place::entry(at, name.as_bytes())).await {
             Ok(found) => at = InodeId(found.inode),
             Err(_) => return false,
         }
@@ -87,12 +87,12 @@ async fn leads_to(fs: &FileSystem, path: &Path, inode: u64) -> bool {
 
 /// Returns the names from the root down to a directory. A directory records its parent but not its
 /// name, so each parent is listed.
-async fn names_to(fs: &FileSystem, mut directory: InodeId) -> anyhow::Result<Vec<OsString>> {
+async fn names_to(fs: &MountedFs, mut directory: InodeId) -> anyhow::Result<Vec<OsString>> {
     let mut names = Vec::new();
-    while directory != InodeId::ROOT {
+    while directory != fs.root() {
         ensure!(names.len() < DEPTH_MAX, "it is nested too deeply");
-        let parent = InodeId(fs.stat_link(directory).await?.parent);
-        let mut entries = fs.list(parent, false)?;
+        let parent = InodeId(fs.client.stat_link(directory).await?.parent);
+        let mut entries = fs.client.list(parent, false)?;
         let name = loop {
             let entry = entries.next().await?.context("it has moved again")?;
             if entry.inode == directory.0 {
@@ -107,7 +107,7 @@ async fn names_to(fs: &FileSystem, mut directory: InodeId) -> anyhow::Result<Vec
 }
 
 /// Has a child process look up a directory at its current path.
-async fn show_anew(fs: &FileSystem, mountpoint: &Path, inode: u64) -> anyhow::Result<()> {
+async fn show_anew(fs: &MountedFs, mountpoint: &Path, inode: u64) -> anyhow::Result<()> {
     let names = names_to(fs, InodeId(inode)).await?;
     // Not with `current_dir`, because the child also has the device open until its `exec`.
     let mut child = Command::new("/proc/self/exe")

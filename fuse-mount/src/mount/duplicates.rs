@@ -6,21 +6,25 @@
 //! while its process hangs.
 
 use std::collections::BTreeSet;
+use std::ffi::OsStr;
 use std::fs::{File, TryLockError};
+use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::sync::mpsc::sync_channel;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
-use cairn_daemon::disk::{CLUSTER_ID_XATTR, MountEntry};
+use cairn_daemon::disk::{CLUSTER_ID_XATTR, MountEntry, mounted_path};
 use cairn_protocol::checksum::crc32c;
 use rustix::io::Errno;
+use tokio::runtime::Handle;
 
 use super::detached::{self, Announcement};
 use super::mountinfo::superblock_options;
 use super::unmount::is_served;
 use crate::config::MountConfig;
+use crate::fs::MountedFs;
 
 /// The label of a mount that neither refuses another nor is refused. As a limit on reads, every
 /// label is far above the largest request, and older kernels still parse it as an `int`.
@@ -68,16 +72,27 @@ pub(super) fn lock(config: &MountConfig) -> Option<File> {
     Some(device)
 }
 
-/// Fails with the remedy if a user of the new mount can already reach this cluster, other than
+/// Fails with the remedy if a user of the new mount can already reach files of this directory, other than
 /// through the device that the new mount replaces. Blocks.
 pub(super) fn check(
     config: &MountConfig,
-    cluster: &[u8],
+    fs: &MountedFs,
     replaced: Option<&str>,
+    runtime: &Handle,
 ) -> anyhow::Result<()> {
     if config.is_unshared {
         return Ok(());
     }
+    let cluster = &fs.client.cluster_id()[..];
+    let own = runtime.block_on(fs.root_path()).unwrap_or(b"/".to_vec());
+    let own = Path::new(OsStr::from_bytes(&own));
+    let overlaps = |other: &Candidate| {
+        let can_ask = own != Path::new("/") && other.is_accessible;
+        let path = can_ask
+            .then(|| ask(&other.entry, mounted_path).ok())
+            .flatten();
+        path.is_none_or(|it| it.starts_with(own) || own.starts_with(&it))
+    };
     let table = std::fs::read("/proc/self/mountinfo").unwrap_or_default();
     let user = rustix::process::getuid().as_raw();
     let shows_cluster = |other: &Candidate| match other.label {
@@ -94,14 +109,21 @@ pub(super) fn check(
     };
     let mut others = candidates(&table, user, config.allow_other);
     others.retain(|it| Some(it.entry.device.as_str()) != replaced);
-    let Some(other) = others.into_iter().find(shows_cluster) else {
+    let Some(other) = others
+        .into_iter()
+        .find(|it| shows_cluster(it) && overlaps(it))
+    else {
         return check_detached(&table, label(config, cluster), replaced);
     };
     let (there, here) = (&other.entry.point, &config.mountpoint);
     let remedy = if !other.is_accessible {
         let owner = other.entry.user.unwrap_or_default();
         format!("That mount is private to user {owner}; unmount it first")
-    } else if other.entry.root != Path::new("/") {
+    } else if own != Path::new("/") {
+        "Use that mount, or unmount it first".to_owned()
+    } else if other.entry.root != Path::new("/")
+        || ask(&other.entry, mounted_path).is_ok_and(|it| it != own)
+    {
         "That mount shows only a part of the cluster; unmount it first".to_owned()
     } else if user == 0 {
         format!("For a second path, use `mount --bind {there:?} {here:?}`")
@@ -164,14 +186,21 @@ fn candidates(table: &[u8], user: u32, allow_other: bool) -> Vec<Candidate> {
         .collect()
 }
 
-/// Asks a mount for its cluster's id, on a thread that is abandoned if the mount does not reply.
 fn ask_cluster(mount: &MountEntry) -> Result<Vec<u8>, Errno> {
-    let (point, (sender, receiver)) = (mount.point.clone(), sync_channel(1));
-    let ask = move || {
+    ask(mount, |point| {
         let mut id = [0; 16];
-        let length = rustix::fs::getxattr(&point, CLUSTER_ID_XATTR, &mut id);
-        sender.send(length.map(|it| id[..it].to_vec()))
-    };
+        let length = rustix::fs::getxattr(point, CLUSTER_ID_XATTR, &mut id);
+        length.map(|it| id[..it].to_vec())
+    })
+}
+
+/// Asks a mount on a thread that is abandoned if the mount does not reply.
+fn ask<T: Send + 'static>(
+    mount: &MountEntry,
+    question: fn(&Path) -> Result<T, Errno>,
+) -> Result<T, Errno> {
+    let (point, (sender, receiver)) = (mount.point.clone(), sync_channel(1));
+    let ask = move || sender.send(question(&point));
     // Without the thread, the channel is closed.
     let _ = thread::Builder::new().spawn(ask);
     receiver

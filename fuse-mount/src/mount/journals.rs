@@ -4,7 +4,6 @@ use std::io::{self, ErrorKind};
 use std::time::Duration;
 
 use anyhow::Context;
-use cairn_protocol::ids::InodeId;
 use tokio::runtime::Handle;
 
 use super::mountinfo::is_listed;
@@ -59,7 +58,7 @@ pub(super) fn start(
         // Only the programs of a recovered mount can still be running.
         runtime.block_on(fs.record_loss(replayed.failed, is_recovery));
         if replayed.report.is_some() {
-            fs.ledger.record_error(InodeId::ROOT, false);
+            fs.ledger.record_error(fs.root(), false);
         }
     }
     for path in store.reports()? {

@@ -295,10 +295,6 @@ fn serve(
         !config.read_only || found.as_ref().is_none_or(|(it, _)| it.identity.read_only),
         "{context}: a takeover cannot make a mount read-only; unmount it first"
     );
-    // A refusal at this point leaves no journal behind. `Peers::mount` repeats the check.
-    if !is_mount(&config.mountpoint) {
-        duplicates::check(config, &client.cluster_id(), peers.replaced.as_deref())?;
-    }
     config.read_only |= found.as_ref().is_some_and(|(it, _)| it.identity.read_only);
     let is_held = config.takeover.holder.is_some();
     if is_held {
@@ -313,7 +309,13 @@ fn serve(
     let mut fs = MountedFs::with_cache_size(client, invalidator, config.cache, config.cache_bytes)
         .with_plain_journal(config.has_plain_journal)
         .with_access_times(access_times, config.strict_access_times, Clock::system());
-    runtime.block_on(fs.map_ids(config, found.as_ref().map(|(it, _)| &it.identity)))?;
+    let existing = found.as_ref().map(|(it, _)| &it.identity);
+    runtime.block_on(fs.choose_root(config.directory.as_deref(), existing))?;
+    // A refusal at this point leaves no journal behind. `Peers::mount` repeats the check.
+    if !is_mount(&config.mountpoint) {
+        duplicates::check(config, &fs, peers.replaced.as_deref(), runtime)?;
+    }
+    runtime.block_on(fs.map_ids(config, existing))?;
     let is_takeover = matches!(found, Some((_, Some(_))));
     let replayed = journals::start(&fs, config, (is_takeover, found.is_some()), runtime)?;
     let (fs, connection, standby) = match found {

@@ -323,6 +323,7 @@ mod tests {
             caller: Default::default(),
             by_proxy: false,
             real_user: None,
+            token: Default::default(),
         };
         assert!(feeds.permit(Some(&user)).is_ok());
     }

@@ -5,6 +5,7 @@
 //! | `cluster` | status, namenodes, datanodes, overview |
 //! | `clients` | mounts and programs with a session |
 //! | `login` | tokens by Kerberos or OIDC |
+//! | `tokens` | a user's own tokens and S3 keys |
 //! | `files` | listings; what a file is made of |
 //! | `trash` | deleted files: list, restore, purge |
 //! | `usage` | where space goes |
@@ -30,6 +31,7 @@ mod problem;
 mod records;
 mod snapshots;
 mod state;
+mod tokens;
 mod transactions;
 mod trash;
 mod usage;
@@ -70,7 +72,7 @@ pub(crate) const PREFIX: &str = "/api/v1";
     security((), ("bearer" = []), ("delegation" = [])),
     tags(
         (name = "cluster", description = "Cluster status"),
-        (name = "login", description = "Tokens by Kerberos or OpenID Connect"),
+        (name = "login", description = "Tokens: by Kerberos or OpenID Connect, and those that a user issues"),
         (name = "files", description = "Files and their layout"),
         (name = "trash", description = "Deleted files that can be restored"),
         (name = "snapshots", description = "Read-only versions of directories; WebHDFS takes, compares and deletes them"),
@@ -106,6 +108,8 @@ fn described() -> OpenApiRouter<Arc<ApiState>> {
         .routes(routes!(changes::changes))
         .routes(routes!(changes::events))
         .routes(routes!(login::methods, login::login))
+        .routes(routes!(tokens::list, tokens::issue))
+        .routes(routes!(tokens::revoke))
         .routes(routes!(files::list))
         .routes(routes!(files::details))
         .routes(routes!(deletion::deletion))
@@ -164,6 +168,8 @@ pub(crate) fn change(method: &Method, path: &str) -> Option<&'static str> {
         (&Method::DELETE, "/trash") => Some("PURGE"),
         (&Method::POST, "/snapshots/restore") => Some("RESTORESNAPSHOT"),
         (&Method::POST, "/login") => Some("LOGIN"),
+        (&Method::POST, "/tokens") => Some("ISSUETOKEN"),
+        (&Method::DELETE, rest) if rest.starts_with("/tokens/") => Some("REVOKETOKEN"),
         (&Method::POST, "/locks") => Some("LOCK"),
         (&Method::DELETE, rest) if rest.starts_with("/locks/") => Some("UNLOCK"),
         _ => None,
@@ -205,7 +211,7 @@ mod tests {
                 names.extend(name);
             }
         }
-        assert_eq!(names.len(), 9, "{names:?}");
+        assert_eq!(names.len(), 11, "{names:?}");
     }
 
     #[test]

@@ -19,7 +19,7 @@ const HTML: &str = "text/html; charset=utf-8";
 const CSS: &str = "text/css; charset=utf-8";
 const JAVASCRIPT: &str = "text/javascript; charset=utf-8";
 
-const ASSETS: [Asset; 19] = [
+const ASSETS: [Asset; 20] = [
     Asset {
         path: "/",
         kind: HTML,
@@ -94,6 +94,11 @@ const ASSETS: [Asset; 19] = [
         path: "/console/trash.js",
         kind: JAVASCRIPT,
         text: include_str!("../../assets/trash.js"),
+    },
+    Asset {
+        path: "/console/keys.js",
+        kind: JAVASCRIPT,
+        text: include_str!("../../assets/keys.js"),
     },
     Asset {
         path: "/console/space.js",

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::{Request, State};
+use axum::http::request::Parts;
 use axum::http::{StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
@@ -25,12 +26,15 @@ use self::traced::traced;
 use crate::api::{self, ApiState, Problem};
 use crate::monitor::expiry::ExpiryWatch;
 use crate::monitor::lookout::Lookout;
-use crate::monitor::{Monitor, jmx};
-use crate::request::Shared;
+use crate::monitor::{Monitor, jmx, quotas};
+use crate::request::{Params, Rejection, Shared, auth};
 use crate::{connections, webhdfs};
 
 /// A cluster that takes longer to answer is not ready.
 const READY_WITHIN: Duration = Duration::from_secs(2);
+
+/// Less than Prometheus's default timeout for a scrape.
+const QUOTAS_WITHIN: Duration = Duration::from_secs(8);
 
 /// Starts the port's background tasks, and returns its routes.
 pub(crate) fn start(monitor: &Arc<Monitor>) -> Router {
@@ -114,13 +118,42 @@ async fn nowhere(uri: Uri) -> (StatusCode, String) {
     (StatusCode::NOT_FOUND, text)
 }
 
-async fn metrics(State(shared): State<Arc<Monitor>>) -> Response {
+async fn metrics(
+    State(shared): State<Arc<Monitor>>,
+    request: Request,
+) -> Result<Response, Problem> {
     let mut text = shared.metrics().render();
     if !shared.may_claim(0) {
         let lines = text.split_inclusive('\n');
         text = lines.filter(|it| !it.contains("{path=")).collect();
     }
-    ([(header::CONTENT_TYPE, METRICS_CONTENT_TYPE)], text).into_response()
+    // The other metrics matter most while the cluster does not answer.
+    match timeout(
+        QUOTAS_WITHIN,
+        quota_gauges(&shared, &request.into_parts().0),
+    )
+    .await
+    {
+        Ok(Ok(Some(gauges))) => text = text.trim_end_matches("# EOF\n").to_owned() + &gauges,
+        Ok(Err(refusal)) if refusal.is_unauthenticated() => return Err(refusal.into()),
+        Ok(Ok(None) | Err(_)) | Err(_) => {}
+    }
+    Ok(([(header::CONTENT_TYPE, METRICS_CONTENT_TYPE)], text).into_response())
+}
+
+/// `None` unless the request is the superuser's.
+async fn quota_gauges(monitor: &Monitor, request: &Parts) -> Result<Option<String>, Rejection> {
+    let params = Params::parse(request.uri.query().unwrap_or_default()).unwrap_or_default();
+    let has_token = monitor.wants_tokens() && auth::has_token(&request.headers, &params);
+    if !has_token && !params.has("user.name") {
+        return Ok(None);
+    }
+    let who = auth::authenticate(monitor, request, &params).await?;
+    if !who.caller.sees_all_paths() {
+        return Ok(None);
+    }
+    let fs = monitor.fs().await?.on_behalf_of(who.caller);
+    Ok(Some(quotas::render(&fs.fullest_quotas().await?)))
 }
 
 async fn ready(State(shared): State<Arc<Monitor>>) -> Response {

@@ -184,6 +184,7 @@ impl Record {
         let details = noted.details.or_else(|| self.details.clone());
         let entry = Entry {
             real_user: noted.real_user.as_deref(),
+            token: &noted.token,
             time_ms: self.shared.now_ms(),
             user: noted.user.as_ref().unwrap_or(&self.user),
             from: self.from,

@@ -6,6 +6,7 @@ pub(crate) mod expiry;
 pub(crate) mod jmx;
 pub(crate) mod lookout;
 pub(crate) mod overview;
+pub(crate) mod quotas;
 pub(crate) mod slow;
 mod top;
 mod traffic;

@@ -93,7 +93,11 @@ impl SlowRequests {
         let known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let (all, uid) = (who.caller.uid == 0, who.caller.uid.to_string());
         let is_own = |one: &&Told| one.user == who.name || one.user == uid;
-        let seen = known.iter().filter(|one| all || is_own(one));
+        let scope = who.caller.scope.as_ref();
+        let is_in_scope = |one: &&Told| scope.is_none_or(|it| it.covers(one.path.as_bytes()));
+        let seen = known
+            .iter()
+            .filter(|one| (all || is_own(one)) && is_in_scope(one));
         seen.map(SlowRequest::from).collect()
     }
 }
@@ -119,6 +123,7 @@ mod tests {
             caller,
             by_proxy: false,
             real_user: None,
+            token: Default::default(),
         }
     }
 

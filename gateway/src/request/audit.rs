@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use axum::http::Extensions;
 use cairn_client::Place;
+use cairn_protocol::messages::user_token::TokenInfo;
 use serde::Serialize;
 
 use super::{Shared, Who};
@@ -24,6 +25,7 @@ pub(crate) struct Notes(Arc<Mutex<Noted>>);
 pub(crate) struct Noted {
     pub(crate) user: Option<String>,
     pub(crate) real_user: Option<String>,
+    pub(crate) token: TokenFacts,
     pub(crate) path: Option<String>,
     pub(crate) destination: Option<String>,
     pub(crate) details: Option<String>,
@@ -42,7 +44,8 @@ impl Notes {
     /// Who asks is believed.
     pub(crate) fn user(&self, who: &Who) {
         self.with(|noted| {
-            (noted.user, noted.real_user) = (Some(who.name.clone()), who.real_user.clone())
+            (noted.user, noted.real_user) = (Some(who.name.clone()), who.real_user.clone());
+            noted.token = who.token.clone();
         });
     }
 
@@ -65,6 +68,24 @@ impl Notes {
     }
 }
 
+/// What the log says of a request's token.
+#[derive(Clone, Debug, Default, Serialize)]
+pub(crate) struct TokenFacts {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    token_name: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    scope: Option<String>,
+}
+
+impl TokenFacts {
+    pub(crate) fn of(info: &TokenInfo) -> Self {
+        Self {
+            token_name: Some(info.name.clone()).filter(|it| !it.is_empty()),
+            scope: info.bearer.scope.as_ref().map(ToString::to_string),
+        }
+    }
+}
+
 /// Who asked for what, from where, and what came of it.
 #[derive(Debug, Serialize)]
 pub(crate) struct Entry<'a> {
@@ -75,6 +96,8 @@ pub(crate) struct Entry<'a> {
     /// The proxy user that acts for `user`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) real_user: Option<&'a str>,
+    #[serde(flatten)]
+    pub(crate) token: &'a TokenFacts,
     pub(crate) from: SocketAddr,
     pub(crate) operation: &'a str,
     pub(crate) path: &'a str,

@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep};
 
 use super::Rejection;
 use super::hadoop_token::parse_token;
-use crate::request::{Params, Shared};
+use crate::request::{Params, Shared, TokenFacts};
 
 /// Whose a token is, is asked again after this long.
 const TOKENS_KEPT: Duration = Duration::from_secs(10);
@@ -39,6 +39,7 @@ pub(crate) struct Who {
     pub(crate) by_proxy: bool,
     /// The proxy user that logged in for this one.
     pub(crate) real_user: Option<String>,
+    pub(crate) token: TokenFacts,
 }
 
 /// A principal that SPNEGO has authenticated; an extension of the request.
@@ -54,6 +55,7 @@ impl Who {
                 token: grant.token.clone(),
                 ..grant.info.bearer.clone()
             },
+            token: TokenFacts::of(&grant.info),
             by_proxy: grant.info.acts_for_others,
             real_user: Some(grant.real_user.clone()).filter(|it| !it.is_empty()),
         }
@@ -85,8 +87,15 @@ impl Who {
             }
             let fs = shared.fs().await?;
             let creator = shared.accounts().creator(fs, &self.name).await?;
-            let token = std::mem::take(&mut self.caller.token);
-            self.caller = Caller { token, ..creator };
+            let (token, scope) = (
+                std::mem::take(&mut self.caller.token),
+                self.caller.scope.take(),
+            );
+            self.caller = Caller {
+                token,
+                scope,
+                ..creator
+            };
         }
         Ok(())
     }
@@ -165,8 +174,8 @@ pub(crate) async fn authenticate(
                 other,
             });
         }
-        who = named(shared, other).await?;
-        who.by_proxy = true;
+        let shown = std::mem::replace(&mut who, named(shared, other).await?);
+        (who.by_proxy, who.token, who.caller.scope) = (true, shown.token, shown.caller.scope);
     }
     // The namenode believes the token alone, each time.
     who.caller.token = token.bytes().to_vec();
@@ -186,6 +195,7 @@ pub(crate) async fn named(shared: &Shared, name: String) -> Result<Who, Rejectio
             caller,
             by_proxy: false,
             real_user: None,
+            token: Default::default(),
         }),
         Err(Error::Refused { failure, .. }) if failure.code == ErrorCode::Unauthenticated => {
             let message = format!("Authentication failed: {}", failure.message);
@@ -267,6 +277,7 @@ impl Tokens {
             umask: 0,
             token: token.bytes().to_vec(),
             session: 0,
+            scope: None,
         };
         let fs = shared.fs().await?;
         let known = fs.on_behalf_of(bearer).describe_caller().await?;

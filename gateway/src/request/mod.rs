@@ -24,7 +24,7 @@ pub(crate) mod headers;
 mod params;
 mod rates;
 
-pub(crate) use audit::{Entry, Notes, Outcome};
+pub(crate) use audit::{Entry, Notes, Outcome, TokenFacts};
 pub(crate) use auth::Who;
 pub(crate) use context::Shared;
 pub use context::{GatewayOptions, Leads, Readiness};

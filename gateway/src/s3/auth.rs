@@ -20,7 +20,7 @@ use super::call::{Call, Verified, bucket_path};
 use super::claims::Claims;
 use super::error::translate;
 use super::sharing::anonymous;
-use crate::request::{Shared, Who};
+use crate::request::{Shared, TokenFacts, Who};
 
 const KEY_TTL: Duration = Duration::from_secs(10);
 const KEYS_MAX: usize = 1024;
@@ -102,14 +102,19 @@ impl Authenticator {
     }
 
     pub(super) async fn who(&self, access_key: &str) -> S3Result<Who> {
-        let (name, caller) = if self.secret.is_some() {
+        let (name, token, caller) = if self.secret.is_some() {
             let fs = self.shared.fs().await.map_err(translate)?;
             let caller = self.shared.accounts().caller(fs, access_key).await;
-            (access_key.to_owned(), caller.map_err(translate)?)
+            (
+                access_key.to_owned(),
+                TokenFacts::default(),
+                caller.map_err(translate)?,
+            )
         } else {
             let S3Key { info, token, .. } = self.key(access_key).await?;
             (
-                info.user,
+                info.user.clone(),
+                TokenFacts::of(&info),
                 Caller {
                     token,
                     ..info.bearer
@@ -121,6 +126,7 @@ impl Authenticator {
             caller,
             by_proxy: false,
             real_user: None,
+            token,
         })
     }
 
@@ -165,6 +171,7 @@ impl S3Access for Authenticator {
             facts.operation.get_or_insert_with(|| operation.clone());
             if access_key.is_some() {
                 facts.user.clone_from(&who.name);
+                facts.token.clone_from(&who.token);
             }
             facts.path = Some(path.clone());
         });

@@ -44,7 +44,7 @@ pub(super) async fn complete_multipart_upload(
             .filter(|record| Some(&record.digest) == digest.as_ref())
             .ok_or(error)?,
     };
-    uploads::remove_completed(call, &input.bucket, &input.upload_id).await;
+    uploads::prune(call, &input.bucket).await;
     let (scheme, host) = (call.shared.scheme_of(&call.headers), call.header("host"));
     let bucket = match host.starts_with(&format!("{}.", input.bucket)) {
         true => String::new(),

@@ -33,6 +33,7 @@ pub(super) struct Facts {
     /// These three are set once the signature is verified.
     pub(super) operation: Option<String>,
     pub(super) user: String,
+    pub(super) token: crate::request::TokenFacts,
     pub(super) path: Option<String>,
     /// The copy source, or the keys of a batch.
     pub(super) details: Option<String>,
@@ -128,6 +129,7 @@ impl Drop for Record {
         }
         let entry = Entry {
             real_user: None,
+            token: &facts.token,
             time_ms: self.shared.now_ms(),
             user: &facts.user,
             from: self.from,

@@ -1,16 +1,16 @@
 //! Multipart uploads. Each is a directory `.s3-uploads/ID` in its bucket, private to its user.
 //!
 //! An id is the user's uid, the start time and a serial number, in hexadecimal. A user's uploads are
-//! therefore adjacent in the directory, oldest first. `.s3-uploads` exists only while it has entries.
+//! therefore adjacent in the directory, oldest first. The last user who may remove `.s3-uploads` does so.
 
 use std::collections::BTreeMap;
 
-use cairn_client::{Attributes, Caller, ErrorCode, InodeId, Place, RenameMode};
+use cairn_client::{Attributes, Caller, ErrorCode, InodeId};
 use cairn_protocol::messages::common::Location;
 use cairn_protocol::messages::object::{
     DeleteObject, ListTree, ObjectLocation, Publication, PutObject, UPLOAD_XATTR, UPLOADS,
 };
-use cairn_protocol::messages::operation::{OperationKind, Rename};
+use cairn_protocol::messages::operation::{OperationKind, SetAttributes};
 use prost::Message;
 use s3s::dto::{
     AbortMultipartUploadInput, AbortMultipartUploadOutput, ChecksumType, CommonPrefix,
@@ -27,7 +27,7 @@ use super::metadata::{self, xattr};
 use super::record::timestamp;
 use super::{parts, put, tags};
 
-/// Ends the name of an upload that is complete, until its directory is removed.
+/// Ends the name of a completed upload that an earlier release has left behind.
 const COMPLETED: &str = ".done";
 
 const ID_CHARS: usize = 36;
@@ -89,11 +89,13 @@ impl Upload {
             return Ok(None);
         }
         let at = call.locate_unchecked(bucket, format!("{UPLOADS}/{id}/"));
-        let found = call
-            .fs
-            .stat_object(&at, &[UPLOAD_XATTR])
-            .await
-            .map_err(translate)?;
+        let found = match call.fs.stat_object(&at, &[UPLOAD_XATTR]).await {
+            // A scope hides the uploads of other keys, and so also those that have ended.
+            Err(it) if it.code() == ErrorCode::PermissionDenied && call.caller.scope.is_some() => {
+                None
+            }
+            found => found.map_err(translate)?,
+        };
         // Other users can create directories here too.
         let found = found.filter(|found| found.attributes.uid == call.caller.uid);
         Ok(found.and_then(|found| {
@@ -127,20 +129,15 @@ impl Upload {
             .map(|_| checksum_type(self.plan.is_composite))
     }
 
-    /// Ends the upload. The rename fails if an abort or another completion came first. The
-    /// delete frees the quota of the parts.
+    /// Ends the upload. The first operation changes nothing, and fails if an abort or another
+    /// completion came first. The delete frees the quota of the parts.
     pub(super) fn ending(&self, call: &Call, bucket: &str) -> Vec<OperationKind> {
-        let completed = format!("{}{COMPLETED}", self.id);
-        let uploads = InodeId(self.directory.parent);
-        let rename = OperationKind::Rename(Rename {
-            source: Location::entry(uploads, self.id.as_str()),
-            target: Location::entry(uploads, completed.as_str()),
-            mode: RenameMode::NoReplace as i32,
+        let key = format!("{UPLOADS}/{}/", self.id);
+        let check = OperationKind::SetAttributes(SetAttributes {
+            location: call.locate_unchecked(bucket, key.clone()).location(),
+            ..SetAttributes::default()
         });
-        vec![
-            rename,
-            delete(call, bucket, format!("{UPLOADS}/{completed}/")),
-        ]
+        vec![check, delete(call, bucket, key)]
     }
 }
 
@@ -203,11 +200,8 @@ async fn own_names(call: &Call, bucket: &str, limit: u32) -> S3Result<Vec<String
 
 /// Removes a directory of `.s3-uploads`, and `.s3-uploads` itself if that leaves it empty.
 async fn remove(call: &Call, bucket: &str, name: &str) -> S3Result<()> {
-    let at = call.locate_unchecked(bucket, format!("{UPLOADS}/{name}/"));
-    let found = call.fs.stat_object(&at, &[]).await.map_err(translate)?;
-    let uploads = InodeId(found.ok_or_else(no_such_upload)?.attributes.parent);
-    let fs = call.fs.skipping_trash();
-    let removed = fs.remove_tree(Place::entry(uploads, name)).await;
+    let path = format!("{}/{UPLOADS}/{name}", call.bucket_path(bucket));
+    let removed = call.fs.skipping_trash().remove_tree(path).await;
     removed.map_err(|error| match error.code() {
         ErrorCode::NotFound => no_such_upload(),
         _ => translate(error),
@@ -217,20 +211,9 @@ async fn remove(call: &Call, bucket: &str, name: &str) -> S3Result<()> {
 }
 
 /// Removes `.s3-uploads`, which fails while there are uploads.
-async fn prune(call: &Call, bucket: &str) {
+pub(super) async fn prune(call: &Call, bucket: &str) {
     let path = format!("{}/{UPLOADS}", call.bucket_path(bucket));
     let _ = call.fs.skipping_trash().rmdir(path).await;
-}
-
-/// Removes what is left of a completed upload. After a failure, the next [`sweep`] does.
-pub(super) async fn remove_completed(call: &Call, bucket: &str, id: &str) {
-    if is_own_id(call, id)
-        && remove(call, bucket, &format!("{id}{COMPLETED}"))
-            .await
-            .is_err()
-    {
-        prune(call, bucket).await;
-    }
 }
 
 /// Removes the caller's expired uploads, and completed ones whose gateway stopped too early.
@@ -312,10 +295,14 @@ pub(super) async fn create_multipart_upload(
         xattrs: vec![xattr(UPLOAD_XATTR, plan.encode_to_vec())],
         ..Publication::default()
     };
-    let operations = vec![
-        directory(format!("{UPLOADS}/"), 0o1777, Publication::default()),
-        directory(format!("{UPLOADS}/{id}/"), 0o700, new),
-    ];
+    let mut operations = vec![directory(format!("{UPLOADS}/{id}/"), 0o700, new)];
+    // From level 17, the namenodes make this directory for any user who may write the key.
+    if call.fs.feature_level() < cairn_protocol::level::V0_6 {
+        operations.insert(
+            0,
+            directory(format!("{UPLOADS}/"), 0o1777, Publication::default()),
+        );
+    }
     let fs = call.fs.on_behalf_of(Caller {
         umask: 0,
         ..call.caller.clone()

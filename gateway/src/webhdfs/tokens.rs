@@ -30,6 +30,7 @@ pub(super) async fn get(call: &Call) -> Answer {
         lifetime: LIFETIME,
         renewable: RENEWABLE,
         acts_for_others: false,
+        name: String::new(),
     };
 
     let [renewer, service] =
@@ -63,6 +64,7 @@ pub(super) async fn brief(call: &Call) -> Result<UserToken, Refusal> {
         lifetime: BRIEF_LIFETIME,
         renewable: BRIEF_LIFETIME,
         acts_for_others: false,
+        name: String::new(),
     };
     let issued = call.fs.issue_token(wish).await;
     let (token, _) = issued.map_err(|error| call.fail(error))?;

@@ -783,6 +783,9 @@ pub struct IssueUserToken {
     /// The parent must be valid now, but the token does not depend on it. Level 13.
     #[prost(bool, tag = "303")]
     pub outlives_parent: bool,
+    /// Says what it is for. Level 17.
+    #[prost(string, tag = "304")]
+    pub name: String,
 }
 
 impl std::fmt::Debug for IssueUserToken {

@@ -238,6 +238,9 @@ pub fn check_may_lock(
         let message = format!("inode {} is not a regular file", wish.inode);
         return Err(OpError::new(ErrorCode::InvalidArgument, message));
     }
+    if wish.range.mode == LockMode::Write && super::scope::is_read_only(caller) {
+        return Err(super::scope::refusal(caller, &location));
+    }
     let allowed = |mask| inode::check_access(caller, &location, record, mask);
     match (wish.space, wish.range.mode) {
         (LockSpace::Posix, LockMode::Write) => allowed(WRITE),

@@ -9,6 +9,7 @@
 //! path       from a location to an inode, with search permission on the way
 //! object     from a bucket and a key to an object, without following links
 //! reach      the same permission for who names an inode by number
+//! scope      the paths that a token is limited to;  upload: where multipart uploads wait
 //! permission mode bits, sticky directories, who may change what
 //! inode      attributes, times, versions
 //! xattr      extended attributes: their names, and who may use them
@@ -63,6 +64,7 @@ mod replacement;
 mod replication;
 mod retry;
 mod retry_cache;
+pub(crate) mod scope;
 pub(crate) mod session_owner;
 mod shared;
 mod snapshot;
@@ -71,6 +73,7 @@ pub(crate) mod tail;
 pub(crate) mod time;
 mod trash;
 mod tree;
+mod upload;
 mod usage;
 mod xattr;
 
@@ -84,6 +87,7 @@ pub(crate) use internal::issue_user_token::GENERATIONS_MAX;
 pub(crate) use internal::raise_level::require_level;
 pub use internal::recount::recount;
 pub(crate) use links::SCAN_STEP_MAX as LINK_SCAN_STEP_MAX;
+pub(crate) use properties::check_scope;
 pub(crate) use quota::tree_entering_quota;
 pub use reach::check_reach;
 pub(crate) use read::Paths;

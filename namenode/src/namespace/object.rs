@@ -9,8 +9,9 @@ use cairn_protocol::snapshot::DIRECTORY_NAME;
 use super::error::OpError;
 use super::path::{self, Node};
 use super::permission::{self, EXECUTE};
+use super::scope::{self, Position};
 use super::{delegation, inode, snapshot, tree};
-use crate::store::records::InodeRecord;
+use crate::store::records::{DirentRecord, InodeRecord};
 use crate::store::{self, Read};
 
 /// How far a key leads in its bucket.
@@ -26,6 +27,8 @@ pub(super) struct KeyWalk<'a> {
     pub is_directory: bool,
     /// The key below its bucket, for messages.
     pub shown: Location,
+    /// That of the whole key.
+    pub position: Position,
 }
 
 impl<'a> KeyWalk<'a> {
@@ -35,11 +38,24 @@ impl<'a> KeyWalk<'a> {
         caller: &Caller,
         object: &'a ObjectLocation,
     ) -> Result<Self, OpError> {
+        let walk = Self::visible(read, caller, object)?;
+        walk.position.require_inside(caller, &walk.shown)?;
+        Ok(walk)
+    }
+
+    /// The same, but the key may also be above the caller's scope.
+    pub(super) fn visible(
+        read: &impl Read,
+        caller: &Caller,
+        object: &'a ObjectLocation,
+    ) -> Result<Self, OpError> {
         check_key(&object.key)?;
+        let (top, position) = bucket(read, caller, &object.bucket)?;
         let trimmed = object.key.strip_suffix('/');
         let mut walk = Self {
             names: trimmed.unwrap_or(&object.key).split('/').collect(),
-            parents: vec![bucket(read, caller, &object.bucket)?],
+            parents: vec![top],
+            position,
             found: None,
             is_directory: trimmed.is_some(),
             shown: object.location(),
@@ -50,9 +66,11 @@ impl<'a> KeyWalk<'a> {
                 return Err(walk.failure(ErrorCode::PermissionDenied));
             }
             delegation::check(read, caller, parent)?;
-            let Some(dirent) = store::dirent::get(read, parent.id, walk.name().as_bytes())? else {
+            let dirent = store::dirent::get(read, parent.id, walk.name().as_bytes())?;
+            walk.place(read, caller, dirent)?;
+            let Some(dirent) = dirent else {
                 // Only queries see the snapshots.
-                if parent.inode.snapshottable && walk.name().as_bytes() == DIRECTORY_NAME {
+                if walk.parent().inode.snapshottable && walk.name().as_bytes() == DIRECTORY_NAME {
                     return Err(snapshot::guard::read_only(&walk.shown));
                 }
                 return Ok(walk);
@@ -64,6 +82,24 @@ impl<'a> KeyWalk<'a> {
                 return Ok(walk);
             }
             walk.parents.push(node);
+        }
+    }
+
+    /// Moves the position to the next component, and to the last if the walk ends at this entry.
+    fn place(
+        &mut self,
+        read: &impl Read,
+        caller: &Caller,
+        mut dirent: Option<DirentRecord>,
+    ) -> Result<(), OpError> {
+        let goes_on = dirent.is_some_and(|it| it.kind == InodeKind::Directory as i32);
+        let names = &self.names[self.parents.len() - 1..];
+        for name in &names[..if goes_on { 1 } else { names.len() }] {
+            self.position = (self.position).child(read, caller, name.as_bytes(), dirent.take())?;
+        }
+        match self.position {
+            Position::Outside => Err(scope::refusal(caller, &self.shown)),
+            _ => Ok(()),
         }
     }
 
@@ -144,12 +180,12 @@ pub(super) fn bucket(
     read: &impl Read,
     caller: &Caller,
     location: &Location,
-) -> Result<Node, OpError> {
-    let node = path::resolve(read, caller, location, true)?;
+) -> Result<(Node, Position), OpError> {
+    let (node, position) = path::resolve_visible(read, caller, location, true)?;
     if !inode::is_directory(&node.inode) || node.inode.nlink == 0 {
         return Err(path::failure(ErrorCode::NotFound, location));
     }
-    Ok(node)
+    Ok((node, position))
 }
 
 /// Whether an inode is an object.

@@ -15,6 +15,7 @@ use cairn_protocol::snapshot::{DIRECTORY_NAME, is_read_only};
 
 use super::error::OpError;
 use super::permission::{self, EXECUTE};
+use super::scope::{self, Locator, Position};
 use super::snapshot::guard;
 use super::{delegation, inode};
 use crate::store::records::{DirentRecord, InodeRecord};
@@ -67,21 +68,33 @@ pub(super) fn resolve(
     location: &Location,
     follow: bool,
 ) -> Result<Node, OpError> {
+    let (node, position) = resolve_visible(read, caller, location, follow)?;
+    position.require_inside(caller, location)?;
+    Ok(node)
+}
+
+/// The same, but it also admits a directory above the caller's scope.
+pub(super) fn resolve_visible(
+    read: &impl Read,
+    caller: &Caller,
+    location: &Location,
+    follow: bool,
+) -> Result<(Node, Position), OpError> {
     if let Some(node) = shortcut(read, caller, location, follow)? {
-        return Ok(node);
+        return Ok((node, Position::Inside));
     }
     let mut walk = Walk::start(read, caller, location)?;
     let demands_directory = location.path.ends_with(b"/") || location.path.ends_with(b"/.");
-    walk.follow_last = follow || demands_directory;
+    (walk.follow_last, walk.admits_way) = (follow || demands_directory, true);
     match walk.advance(read)? {
-        Stop::Here(node) => Ok(node),
+        Stop::Here(node) => Ok((node, walk.position)),
         Stop::Missing(_) => Err(failure(ErrorCode::NotFound, location)),
         Stop::Last(entry) => {
             let node = load(read, entry.existing(location)?)?;
             if entry.slash && !inode::is_directory(&node.inode) {
                 return Err(failure(ErrorCode::NotADirectory, location));
             }
-            Ok(node)
+            Ok((node, walk.position))
         }
     }
 }
@@ -100,6 +113,13 @@ fn shortcut(
     let mut components = path.split(|&byte| byte == b'/');
     let is_special = |name: &[u8]| matches!(name, b"" | b"." | DIRECTORY_NAME);
     if components.clone().any(is_special) || is_read_only(start_of(location).0) {
+        return Ok(None);
+    }
+    let is_inside = match start_of(location) {
+        InodeId::ROOT => scope::covers(caller, &location.path),
+        start => Position::of_admitted(read, caller, start)?.is_inside(),
+    };
+    if !is_inside {
         return Ok(None);
     }
     let name = components.next_back().unwrap_or_default();
@@ -207,12 +227,7 @@ pub(super) fn resolve_entry(
     location: &Location,
     unnamed: ErrorCode,
 ) -> Result<Entry, OpError> {
-    let mut walk = Walk::start_change(read, caller, location)?;
-    match walk.advance(read)? {
-        Stop::Last(entry) => Ok(entry),
-        Stop::Missing(_) => Err(failure(ErrorCode::NotFound, location)),
-        Stop::Here(_) => Err(failure(unnamed, location)),
-    }
+    Walk::start_change(read, caller, location)?.advance_to_entry(read, unnamed)
 }
 
 /// The same for a second name of which nothing has been changed since the first was resolved. Names in one directory, as most renames
@@ -224,7 +239,8 @@ pub(super) fn resolve_second_entry(
     unnamed: ErrorCode,
     (first_location, first): (&Location, &Entry),
 ) -> Result<Entry, OpError> {
-    let Some(name) = name_beside(location, first_location) else {
+    let beside = name_beside(location, first_location);
+    let Some(name) = beside.filter(|_| scope::of(caller).is_none()) else {
         return resolve_entry(read, caller, location, unnamed);
     };
     check_text(location)?;
@@ -266,6 +282,14 @@ pub(super) struct Walk<'a> {
     may_climb: bool,
     /// Whether a symbolic link at the end is followed.
     pub follow_last: bool,
+    /// Whether the last name may be that of a directory above the caller's scope.
+    pub admits_way: bool,
+    /// That of `node`, or of the name at which the walk has stopped.
+    pub position: Position,
+    /// It has left the scope, to which a symbolic link may still lead back.
+    has_strayed: bool,
+    /// It has followed a link that the caller could have written, to probe for names outside.
+    is_confined: bool,
 }
 
 impl<'a> Walk<'a> {
@@ -282,7 +306,17 @@ impl<'a> Walk<'a> {
         }
         let found = store::inode::by_number(read, id)?;
         let found = found.ok_or_else(|| failure(ErrorCode::NotFound, location))?;
+        // No directory above the scope is delegated to the caller.
+        let is_own = caller.session != 0 && found.delegated_to == caller.session;
+        let position = match inode::is_directory(&found) && !is_own {
+            true => Position::of_admitted(read, caller, id)?,
+            false => Position::Inside,
+        };
         Ok(Self {
+            admits_way: false,
+            position,
+            has_strayed: false,
+            is_confined: false,
             caller,
             location,
             path: Cow::Borrowed(&location.path),
@@ -316,6 +350,43 @@ impl<'a> Walk<'a> {
 
     /// Walks until the last name, a missing directory, or the end.
     pub(super) fn advance(&mut self, read: &impl Read) -> Result<Stop, OpError> {
+        let stop = self.advance_anywhere(read);
+        let is_permitted = match &stop {
+            _ if self.position.is_inside() => true,
+            Ok(Stop::Missing(_)) => self.position.is_visible(),
+            Ok(Stop::Here(_) | Stop::Last(_)) => self.admits_way && self.position.is_visible(),
+            Err(OpError::Failure(_)) => !self.has_strayed,
+            Err(OpError::Delegated(_) | OpError::Store(_)) => true,
+        };
+        match is_permitted {
+            true => stop,
+            false => Err(scope::refusal(self.caller, self.location)),
+        }
+    }
+
+    /// Walks to the last name. Fails with `unnamed` if the location has none.
+    pub(super) fn advance_to_entry(
+        &mut self,
+        read: &impl Read,
+        unnamed: ErrorCode,
+    ) -> Result<Entry, OpError> {
+        match self.advance(read)? {
+            Stop::Last(entry) => Ok(entry),
+            Stop::Missing(_) => Err(failure(ErrorCode::NotFound, self.location)),
+            Stop::Here(_) => Err(failure(unnamed, self.location)),
+        }
+    }
+
+    /// Notes that the walk has met a name at this position.
+    fn meet(&mut self, position: &Position) -> Result<(), OpError> {
+        self.has_strayed |= !position.is_visible();
+        match self.is_confined && !position.is_visible() {
+            true => Err(scope::refusal(self.caller, self.location)),
+            false => Ok(()),
+        }
+    }
+
+    fn advance_anywhere(&mut self, read: &impl Read) -> Result<Stop, OpError> {
         while let Some(component) = self.next_component() {
             self.check_search()?;
             delegation::check(read, self.caller, &self.node)?;
@@ -326,18 +397,25 @@ impl<'a> Walk<'a> {
             }
             check_name(name, self.location)?;
             let dirent = store::dirent::get(read, self.node.id, name)?;
+            let position = self.position.child(read, self.caller, name, dirent)?;
+            self.meet(&position)?;
+            let name = &self.path[component.start..component.end];
             match dirent {
                 Some(dirent)
                     if dirent.kind == InodeKind::Symlink as i32
                         && (!component.last || self.follow_last) =>
                 {
+                    self.is_confined |= position.is_inside();
                     self.follow(read, load(read, dirent)?, component.slash)?;
                 }
                 None if name == DIRECTORY_NAME && self.node.inode.snapshottable => {
                     return Err(guard::read_only(self.location));
                 }
-                Some(dirent) if !component.last => self.node = load(read, dirent)?,
+                Some(dirent) if !component.last => {
+                    (self.node, self.position) = (load(read, dirent)?, position);
+                }
                 _ => {
+                    self.position = position;
                     let (parent, name) = (self.node.clone(), name.to_vec());
                     let entry = Entry {
                         parent,
@@ -411,7 +489,11 @@ impl<'a> Walk<'a> {
         let found = store::inode::by_number(read, id)?;
         let inode = found.ok_or_else(|| failure(ErrorCode::NotFound, self.location))?;
         self.node = Node { id, inode };
-        Ok(())
+        self.position = match id {
+            InodeId::ROOT => Position::of_root(self.caller),
+            _ => Locator::new(read, self.caller)?.position(id)?,
+        };
+        self.meet(&self.position.clone())
     }
 
     /// Puts a symbolic link's target in the place of its name.

@@ -113,6 +113,7 @@ mod tests {
             umask: 0,
             token: Vec::new(),
             session: 0,
+            scope: None,
         }
     }
 

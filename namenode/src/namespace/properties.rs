@@ -6,9 +6,11 @@
     clippy::match_wildcard_for_single_variants
 )]
 
-use cairn_protocol::level;
 use cairn_protocol::messages::operation::{CommitPlace, Operation, OperationKind as Kind};
+use cairn_protocol::messages::properties::Property;
+use cairn_protocol::messages::scope::Scope;
 use cairn_protocol::messages::snapshot::SnapshotAction;
+use cairn_protocol::{Failure, level};
 
 use super::command::CommandKind;
 
@@ -72,6 +74,9 @@ impl Properties {
             Kind::RestoreTrash(_) => since(level::TRASH).growing(),
             Kind::PurgeTrash(_) | Kind::SetTrashExempt(_) => since(level::TRASH),
             Kind::SetProperties(_) => since(level::V0_6),
+            Kind::SetQuota(it) if it.each_child_names.or(it.each_child_space).is_some() => {
+                since(level::V0_6)
+            }
             Kind::SetQuota(_) => since(level::QUOTAS),
             Kind::PutObject(_) => since(level::S3).growing().nestable(),
             Kind::DeleteObject(_) => since(level::S3).nestable(),
@@ -94,6 +99,80 @@ impl Properties {
     }
 }
 
+/// What an operation needs from a scope, besides that it contains the operation's paths.
+enum Right {
+    Read,
+    Write,
+    /// No scope has it.
+    Administer,
+}
+
+impl Right {
+    /// No operation that can be nested administers.
+    fn of(kind: &Kind) -> Self {
+        match kind {
+            Kind::ClaimInode(_)
+            | Kind::ReleaseInode(_)
+            | Kind::CloseSession(_)
+            | Kind::ReturnChunk(_)
+            | Kind::SealChunk(_)
+            | Kind::Share(_)
+            // These two decide for themselves.
+            | Kind::NoteReads(_)
+            | Kind::SetLock(_) => Self::Read,
+            Kind::Delegate(it) if it.take.is_empty() => Self::Read,
+            Kind::SetQuota(_) => Self::Administer,
+            Kind::SetProperties(it) if it.mask().any(|it| it == Property::Quota) => {
+                Self::Administer
+            }
+            Kind::ChangeSnapshots(it) if matches!(it.action, Some(SnapshotAction::Allow(_))) => {
+                Self::Administer
+            }
+            Kind::Mkdir(_)
+            | Kind::Create(_)
+            | Kind::Symlink(_)
+            | Kind::Link(_)
+            | Kind::Rename(_)
+            | Kind::Unlink(_)
+            | Kind::Rmdir(_)
+            | Kind::RemoveTree(_)
+            | Kind::SetAttributes(_)
+            | Kind::Truncate(_)
+            | Kind::PunchHole(_)
+            | Kind::SetXattr(_)
+            | Kind::RemoveXattr(_)
+            | Kind::Commit(_)
+            | Kind::AllocateChunk(_)
+            | Kind::Concat(_)
+            | Kind::CloneRange(_)
+            | Kind::Transaction(_)
+            | Kind::WriteBehind(_)
+            | Kind::Delegate(_)
+            | Kind::ReserveInodes(_)
+            | Kind::CreateLeased(_)
+            | Kind::AcquireLease(_)
+            | Kind::EndLease(_)
+            | Kind::RestoreTrash(_)
+            | Kind::PurgeTrash(_)
+            | Kind::SetTrashExempt(_)
+            | Kind::SetProperties(_)
+            | Kind::ChangeSnapshots(_)
+            | Kind::StageObject(_)
+            | Kind::PutObject(_)
+            | Kind::DeleteObject(_) => Self::Write,
+        }
+    }
+}
+
+/// Fails if a scope forbids this kind of operation on any path.
+pub(crate) fn check_scope(scope: &Scope, kind: &Kind) -> Result<(), Failure> {
+    match Right::of(kind) {
+        Right::Administer => Err(scope.refusal("a token with a scope cannot administer")),
+        Right::Write if scope.is_read_only => Err(scope.refusal("nothing can be changed")),
+        Right::Read | Right::Write => Ok(()),
+    }
+}
+
 impl CommandKind {
     /// The feature level that the cluster needs for this command. Software of a lower level stops when it finds the command in
     /// its log, so the leader must not propose it earlier. `RaiseLevel` is the exception: its proposer asks all members first.
@@ -104,6 +183,9 @@ impl CommandKind {
             | Self::SetSecurity(_)
             | Self::SetMachine(_)
             | Self::ClaimSession(_) => level::V0_6,
+            Self::IssueUserToken(it) if it.bearer.scope.is_some() || !it.name.is_empty() => {
+                level::V0_6
+            }
             Self::RecordEncryption(_) | Self::RequireEncryption(_) => level::V0_5,
             Self::Recount(it) if it.is_upper_bound => level::V0_5,
             Self::SetRateLimit(_) | Self::SetBinding(_) => level::V0_4,

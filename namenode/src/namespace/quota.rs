@@ -15,6 +15,7 @@ use super::error::OpError;
 use super::pass::TreeChanges;
 use super::usage::{self, Ancestors, Deltas};
 use super::{path, tree};
+use crate::store::quota::QuotaRecord;
 use crate::store::records::InodeRecord;
 use crate::store::{self, Read, StoreError, Txn};
 
@@ -106,6 +107,71 @@ pub(super) fn of(read: &impl Read, id: InodeId, record: &InodeRecord) -> Result<
     Ok(found.unwrap_or_default().quota)
 }
 
+/// The limits of a directory, with those that its parent sets for each child where it has none.
+pub(super) fn effective(read: &impl Read, id: InodeId) -> Result<Quota, StoreError> {
+    let own = store::quota::QUOTAS
+        .get(read, id)?
+        .unwrap_or_default()
+        .quota;
+    let default = of_parent(read, id)?.quota.of_each_child();
+    Ok(Quota {
+        names: own.names.or(default.names),
+        space: own.space.or(default.space),
+        ..own
+    })
+}
+
+fn of_parent(read: &impl Read, id: InodeId) -> Result<QuotaRecord, StoreError> {
+    let Some(record) = store::inode::get(read, id)?.filter(|_| id != InodeId::ROOT) else {
+        return Ok(QuotaRecord::default());
+    };
+    let found = store::quota::QUOTAS.get(read, InodeId(record.parent))?;
+    Ok(found.unwrap_or_default())
+}
+
+/// A directory that has a limit.
+pub(super) struct Limited<'a> {
+    pub id: InodeId,
+    pub quota: Quota,
+    /// The directory on which the limit was set, and the path by which it was.
+    pub set_on: (InodeId, &'a [u8]),
+    /// The name in that directory; empty for itself.
+    pub name: &'a [u8],
+}
+
+/// Visits every directory that has a limit, including those in the trash.
+pub(super) fn visit_limited(
+    read: &impl Read,
+    mut visit: impl FnMut(Limited) -> Result<(), StoreError>,
+) -> Result<(), StoreError> {
+    store::quota::QUOTAS.scan(read, InodeId(0), &mut |id, record| {
+        let set_on = (id, record.path.as_slice());
+        visit(Limited {
+            id,
+            quota: effective(read, id)?,
+            set_on,
+            name: b"",
+        })?;
+        if record.quota.limits_children() {
+            store::dirent::scan(read, id, b"", &mut |name, dirent| {
+                let (id, quota) = (InodeId(dirent.inode), record.quota.of_each_child());
+                if dirent.kind == InodeKind::Directory as i32
+                    && store::quota::QUOTAS.get(read, id)?.is_none()
+                {
+                    visit(Limited {
+                        id,
+                        quota,
+                        set_on,
+                        name,
+                    })?;
+                }
+                Ok(true)
+            })?;
+        }
+        Ok(true)
+    })
+}
+
 /// The limits on names and on space that have the least remaining, at and above a directory.
 pub(super) fn tightest(
     read: &impl Read,
@@ -113,10 +179,7 @@ pub(super) fn tightest(
 ) -> Result<[Option<Allowance>; 2], StoreError> {
     let mut tightest = [None; 2];
     for id in limited(read, directory)? {
-        let quota = store::quota::QUOTAS
-            .get(read, id)?
-            .unwrap_or_default()
-            .quota;
+        let quota = effective(read, id)?;
         let totals = store::usage::get(read, id)?;
         let own = [
             (quota.names, totals.used_names()),
@@ -279,12 +342,12 @@ fn check(
     growth: &Totals,
     enforcement: Enforcement,
 ) -> Result<(), OpError> {
-    let record = store::quota::QUOTAS.get(read, id)?.unwrap_or_default();
+    let quota = effective(read, id)?;
     let limits = [
         (
             NAME_QUOTA,
             "names",
-            record.quota.names,
+            quota.names,
             growth.names,
             totals.used_names(),
             OVERDRAFT_NAMES,
@@ -292,7 +355,7 @@ fn check(
         (
             SPACE_QUOTA,
             "bytes with replicas",
-            record.quota.space,
+            quota.space,
             growth.space,
             totals.used_space(),
             OVERDRAFT_BYTES,
@@ -308,13 +371,30 @@ fn check(
         if let Some(limit) =
             limit.filter(|limit| growth > 0 && used > limit.saturating_add(overdraft))
         {
-            let directory = describe(read, id, &record.path)?;
+            let directory = describe_limited(read, id, which)?;
             let message =
                 format!("{which} of {directory} is {limit} {unit}, and this needs {used}");
             return Err(OpError::new(ErrorCode::QuotaExceeded, message));
         }
     }
     Ok(())
+}
+
+/// Names the directory on which one of the limits of `id` was set.
+fn describe_limited(read: &impl Read, id: InodeId, which: &str) -> Result<String, StoreError> {
+    let own = store::quota::QUOTAS.get(read, id)?.unwrap_or_default();
+    let limit = if which == NAME_QUOTA {
+        own.quota.names
+    } else {
+        own.quota.space
+    };
+    match store::inode::get(read, id)?.filter(|_| limit.is_none()) {
+        Some(child) => {
+            let parent = describe(read, InodeId(child.parent), &of_parent(read, id)?.path)?;
+            Ok(format!("each directory in {parent}"))
+        }
+        None => describe(read, id, &own.path),
+    }
 }
 
 /// Whether a path leads to the directory without symbolic links.

@@ -10,18 +10,23 @@ use super::delegation;
 use super::error::OpError;
 use super::path::{self, Node};
 use super::permission::{self, EXECUTE};
+use super::scope::{self, Locator};
 use crate::store::{self, Read, SnapshotReader};
 
 /// Inodes and directories above them that are looked at for one request.
 const LOOKED_AT_MAX: usize = 16_384;
 
-/// Fails unless the caller may search all directories above each of the inodes. One that does not exist passes: the request itself
+/// Fails unless the caller may search all directories above each of the inodes, and its scope shows them. One that does not exist passes: the request itself
 /// makes it, or finds that it is not there.
 ///
 /// # Errors
 /// `PermissionDenied`; `NotFound` for what has no path any more; `TooLarge` beyond 16,384 inodes and directories.
 pub fn check_reach(read: &impl Read, caller: &Caller, inodes: &[u64]) -> Result<(), OpError> {
+    if inodes.is_empty() {
+        return Ok(());
+    }
     let read = &SnapshotReader::new(read);
+    let mut locator = Locator::new(read, caller)?;
     let mut searched = BTreeSet::new();
     for &named in inodes {
         check_count(inodes.len() + searched.len())?;
@@ -31,6 +36,9 @@ pub fn check_reach(read: &impl Read, caller: &Caller, inodes: &[u64]) -> Result<
         let failure = |code| path::failure(code, &Location::inode(InodeId(named)));
         if record.nlink == 0 {
             return Err(failure(ErrorCode::NotFound));
+        }
+        if !locator.position(InodeId(named))?.is_visible() {
+            return Err(scope::refusal(caller, &Location::inode(InodeId(named))));
         }
         if record.has_lost_name {
             let message = format!("inode {named} has had several names: look it up by one of them");

@@ -1,9 +1,24 @@
 //! Who may continue a session, or replay its journal.
 //!
 //! The owner of a session is `user UID`, `operator` or `node` if a credential opened it. Otherwise
-//! it is empty, or from level 17 `claimed UID`.
+//! it is empty, or from level 17 `claimed UID`. A token with a scope adds ` scope DIGEST`,
+//! because a session's outcomes and chunks would lead it outside.
+
+use cairn_protocol::messages::common::Caller;
 
 const CLAIMED: &str = "claimed ";
+const SCOPE: &str = " scope ";
+
+/// The owner of the sessions of a proven user.
+pub(crate) fn of_user(user: &Caller) -> String {
+    match &user.scope {
+        Some(scope) => {
+            let digest = u128::from_be_bytes(scope.digest(&[]));
+            format!("user {}{SCOPE}{digest:032x}", user.uid)
+        }
+        None => format!("user {}", user.uid),
+    }
+}
 
 /// The owner of a session whose client has named this uid without proof.
 pub(crate) fn claimed(uid: u32) -> String {
@@ -21,7 +36,8 @@ pub(crate) fn may_adopt(sender: &str, owner: &str) -> bool {
         .strip_prefix("user ")
         .is_some_and(|uid| owner.strip_prefix(CLAIMED) == Some(uid));
     let is_trusted = is_unproved(sender) || matches!(sender, "user 0" | "operator");
-    sender == owner || is_same_user || (is_unproved(owner) && is_trusted)
+    let is_wider = owner.split_once(SCOPE).is_some_and(|it| it.0 == sender);
+    sender == owner || is_wider || is_same_user || (is_unproved(owner) && is_trusted)
 }
 
 #[cfg(test)]
@@ -40,6 +56,10 @@ mod tests {
             ("claimed 0", "claimed 5", true),
             ("claimed 5", "user 5", false),
             ("user 0", "user 5", false),
+            ("user 5", "user 5 scope a", true),
+            ("user 5 scope a", "user 5", false),
+            ("user 5 scope a", "user 5 scope b", false),
+            ("user 0 scope a", "", false),
         ] {
             assert_eq!(may_adopt(sender, owner), expected, "{sender}, {owner}");
         }

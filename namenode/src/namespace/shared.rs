@@ -85,9 +85,11 @@ pub(super) fn check_directory(txn: &Txn, ctx: &Context, id: InodeId) -> Result<(
 pub fn is_shareable(
     read: &impl Read,
     caller: &Caller,
+    id: InodeId,
     record: &InodeRecord,
 ) -> Result<bool, StoreError> {
     Ok(inode::is_directory(record)
+        && super::scope::Position::of_admitted(read, caller, id)?.is_inside()
         && record.nlink > 0
         && !record.snapshottable
         && permission::allows(caller, record, READ | EXECUTE)

@@ -177,7 +177,7 @@ pub(super) fn concerns(caller: &Caller, record: &TrashRecord, inode: &InodeRecor
 }
 
 /// An entry and its inode, if both exist and the caller may use the entry: it concerns the caller,
-/// who may search every directory above the name.
+/// who may search every directory above the name, and whose scope has it.
 pub(super) fn find(
     read: &impl Read,
     caller: &Caller,
@@ -193,6 +193,7 @@ pub(super) fn find(
     let is_allowed = caller.uid == 0
         || (concerns(caller, &record, &node.inode)
             && find_ancestor(read, InodeId(record.directory), is_closed)?.is_none());
+    let is_allowed = is_allowed && super::scope::Locator::new(read, caller)?.had_inside(&record)?;
     Ok(is_allowed.then_some((record, node)))
 }
 

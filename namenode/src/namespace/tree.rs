@@ -200,12 +200,9 @@ pub(super) fn make_directory(
 pub(super) fn walk_making_parents(
     txn: &mut Txn,
     ctx: &Context,
-    location: &Location,
+    (walk, location): (&mut Walk, &Location),
     mode: impl Fn(u32) -> u32,
-    follow_last: bool,
 ) -> Result<Stop, OpError> {
-    let mut walk = Walk::start_change(txn, &ctx.caller, location)?;
-    walk.follow_last = follow_last;
     loop {
         match walk.advance(txn)? {
             Stop::Missing(Entry {

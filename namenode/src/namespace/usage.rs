@@ -56,39 +56,54 @@ pub(super) fn is_counted(cluster: &ClusterRecord, key: &[u8]) -> bool {
 /// The directories from one upwards, to the root or to the last that has a name.
 #[derive(Default)]
 pub(super) struct Ancestors {
-    /// Parent and `has_quota` of each directory that was read; `None` if it has no name.
-    known: BTreeMap<InodeId, Option<(InodeId, bool)>>,
+    /// Each directory that was read; `None` if it has no name.
+    known: BTreeMap<InodeId, Option<Step>>,
+}
+
+#[derive(Clone, Copy)]
+struct Step {
+    parent: InodeId,
+    has_quota: bool,
+    limits_children: bool,
+}
+
+impl Step {
+    fn of(directory: &InodeRecord) -> Option<Self> {
+        (directory.nlink > 0).then(|| Self {
+            parent: InodeId(directory.parent),
+            has_quota: directory.has_quota,
+            limits_children: (directory.quota.as_ref()).is_some_and(|it| it.limits_children()),
+        })
+    }
 }
 
 impl Ancestors {
-    /// Each with whether it has a quota. Empty if `id` itself has no name. It ends early in a tree
+    /// Each with whether it has a quota, its own or from its parent. Empty if `id` itself has no name. It ends early in a tree
     /// that renames have made deeper than `DEPTH_MAX`.
     pub(super) fn of(
         &mut self,
         read: &impl Read,
         mut id: InodeId,
     ) -> Result<Vec<(InodeId, bool)>, StoreError> {
-        let mut chain = Vec::new();
-        while let Some((parent, has_quota)) = self.step(read, id)? {
-            chain.push((id, has_quota));
+        let mut chain: Vec<(InodeId, bool)> = Vec::new();
+        while let Some(step) = self.step(read, id)? {
+            if let Some((_, has_quota)) = chain.last_mut() {
+                *has_quota |= step.limits_children;
+            }
+            chain.push((id, step.has_quota));
             if id == InodeId::ROOT || chain.len() > DEPTH_MAX {
                 break;
             }
-            id = parent;
+            id = step.parent;
         }
         Ok(chain)
     }
 
-    fn step(
-        &mut self,
-        read: &impl Read,
-        id: InodeId,
-    ) -> Result<Option<(InodeId, bool)>, StoreError> {
+    fn step(&mut self, read: &impl Read, id: InodeId) -> Result<Option<Step>, StoreError> {
         if let Some(known) = self.known.get(&id) {
             return Ok(*known);
         }
-        let record = store::inode::get(read, id)?.filter(|it| it.nlink > 0);
-        let step = record.map(|it| (InodeId(it.parent), it.has_quota));
+        let step = store::inode::get(read, id)?.as_ref().and_then(Step::of);
         self.known.insert(id, step);
         Ok(step)
     }
@@ -105,7 +120,7 @@ impl Ancestors {
             *settled.entry(*id).or_default() += delta;
         }
         if let Some(&(top, _)) = chain.last().filter(|(top, _)| *top != InodeId::ROOT)
-            && let Some((parent, _)) = self.step(txn, top)?
+            && let Some(Step { parent, .. }) = self.step(txn, top)?
             && self.step(txn, parent)?.is_some()
         {
             store::usage::add_pending(txn, parent, delta)?;
@@ -126,8 +141,7 @@ pub(super) fn update(
     for change in &changes.inodes {
         let new = change.new.as_deref().filter(|it| inode::is_directory(it));
         if let Some(new) = new {
-            let step = (new.nlink > 0).then_some((InodeId(new.parent), new.has_quota));
-            ancestors.known.insert(change.id, step);
+            ancestors.known.insert(change.id, Step::of(new));
         }
         forget_removed(txn, change)?;
     }

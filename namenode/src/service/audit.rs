@@ -28,6 +28,10 @@ struct Line<'a> {
     /// Whose token came with it; absent in a cluster that believes everybody.
     #[serde(skip_serializing_if = "Option::is_none")]
     user: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    token_name: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    scope: Option<&'a str>,
     /// In whose name it was asked for.
     uid: u32,
     from: &'a str,
@@ -58,6 +62,8 @@ pub(super) struct Asked {
     uid: u32,
     from: String,
     user: Option<String>,
+    token_name: Option<String>,
+    scope: Option<String>,
     changes: Vec<Change>,
 }
 
@@ -77,7 +83,13 @@ impl Asked {
         if let Some(operation) = &request.operation {
             describe(operation, uid, &mut changes);
         }
+        let token = match principal {
+            Principal::User(_, record) => Some(record),
+            _ => None,
+        };
         Self {
+            token_name: token.map(|it| it.name.clone()).filter(|it| !it.is_empty()),
+            scope: token.and_then(|it| it.bearer.scope.as_ref().map(ToString::to_string)),
             began: Instant::now(),
             uid,
             from: peer.address.clone(),
@@ -137,6 +149,8 @@ impl Asked {
             let line = Line {
                 time_ms,
                 user: self.user.as_deref(),
+                token_name: self.token_name.as_deref(),
+                scope: self.scope.as_deref(),
                 uid: change.uid,
                 from: &self.from,
                 change,

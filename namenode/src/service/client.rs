@@ -169,7 +169,9 @@ impl NamenodeService {
         let open_files = OpenFiles {
             inodes: reported[..reported.len().min(OPEN_FILES_MAX)].to_vec(),
             user: match principal {
-                Principal::User(_, it) if !it.acts_for_others => Some(it.bearer.clone()),
+                Principal::User(_, it) if !it.acts_for_others || it.bearer.scope.is_some() => {
+                    Some(it.bearer.clone())
+                }
                 Principal::Local(user) => Some(user.clone()),
                 _ => None,
             },
@@ -284,6 +286,14 @@ impl NamenodeService {
         }
         self.check_writable(&operation)?;
         leases::check_request_key(&request.request_key, operation.kind.as_ref())?;
+        let mut request_key = request.request_key;
+        if let (Some(scope), Some(kind)) = (&caller.scope, &operation.kind) {
+            crate::namespace::check_scope(scope, kind)?;
+            // Another token of the user may have left an outcome from outside the scope.
+            if !request_key.is_empty() {
+                request_key = scope.digest(&request_key).to_vec();
+            }
+        }
         let renews_lease = operation.kind.as_ref().is_some_and(leases::is_by_holder);
         let unproved = handles.unproved(&operation, &request.handles);
         let takes_snapshot = matches!(
@@ -299,7 +309,7 @@ impl NamenodeService {
             caller,
             operation,
             unproved,
-            request_key: request.request_key,
+            request_key,
             inherits_group: request.inherits_group,
             keeps_access: request.keeps_access,
             skips_trash: request.skips_trash,

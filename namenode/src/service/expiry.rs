@@ -16,7 +16,7 @@ impl NamenodeService {
         request: Request,
     ) -> Result<Reply, RpcError> {
         let mut request: ListExpiryRequest = request.decode()?;
-        request.caller = self.caller(principal, request.caller).await?;
+        request.caller = self.caller_with_scope(principal, request.caller).await?;
         let now_ms = self.clock.now_ns() / 1_000_000;
         let payer = Payer::new(from, &request.caller, 0).for_request("expiry");
         let page = self.read_as_leader(payer, move |read| expiry::list(read, &request, now_ms));
@@ -30,12 +30,13 @@ impl NamenodeService {
         request: Request,
     ) -> Result<Reply, RpcError> {
         let request: FindExpiredRequest = request.decode()?;
-        let caller = self.caller(principal, request.caller).await?;
+        let caller = self.caller_with_scope(principal, request.caller).await?;
         let now_ms = self.clock.now_ns() / 1_000_000;
         let payer = Payer::new(from, &caller, 0).for_request("expiry");
         let (s3_root, clock) = (self.s3_root.clone(), self.group.clock().clone());
         let page = self.read_as_leader(payer, move |read| {
             let (id, time_ms) = (request.directory.into(), request.time_ms.min(now_ms));
+            crate::namespace::scope::require_inside(read, &caller, id)?;
             let search = Search::new(read, &caller, id)?.at(clock.timeline(read)?, time_ms);
             search.keeping_buckets(&s3_root)?.page(&request.cursor)
         });

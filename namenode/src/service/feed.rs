@@ -32,7 +32,9 @@ impl NamenodeService {
         request: Request,
     ) -> Result<Reply, RpcError> {
         let request: ChangesRequest = request.decode()?;
-        let caller = self.caller(principal, request.caller.clone()).await?;
+        let caller = self
+            .caller_with_scope(principal, request.caller.clone())
+            .await?;
         if request.inodes.len() > INODES_MAX {
             let message = format!(
                 "changes of {} inodes, at most {INODES_MAX} are allowed",

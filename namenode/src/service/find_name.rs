@@ -18,7 +18,7 @@ impl NamenodeService {
         request: Request,
     ) -> Result<Reply, RpcError> {
         let mut request: FindNameRequest = request.decode()?;
-        request.caller = self.caller(principal, request.caller).await?;
+        request.caller = self.caller_with_scope(principal, request.caller).await?;
         let is_gateway = !matches!(principal, Principal::Local(_) | Principal::User(..));
         self.group.linearize().await?;
         let until = recall::patience();

@@ -47,7 +47,11 @@ impl NamenodeService {
                 Handles::Of(Arc::new(key), self.group.state().store())
             }
             None => Handles::Withheld,
-            Some((_, record)) if record.acts_for_others || caller.uid == 0 => Handles::Needless,
+            Some((_, record))
+                if caller.scope.is_none() && (record.acts_for_others || caller.uid == 0) =>
+            {
+                Handles::Needless
+            }
             Some((id, _)) => {
                 let store = self.group.state().store();
                 let cluster = store.snapshot().cluster_record().map_err(internal)?;
@@ -84,7 +88,11 @@ impl Handles {
     pub(super) fn mint(&self, answer: &mut impl TellsInodes) {
         if let Self::Of(key, store) = self {
             answer.visit_handles(&mut |inodes, handle| {
-                *handle = key.mint_in(&inodes, snapshot_of(store, inodes.start))
+                // The namespace marks a directory above the caller's scope.
+                *handle = match handle.is_empty() {
+                    true => key.mint_in(&inodes, snapshot_of(store, inodes.start)),
+                    false => Bytes::new(),
+                }
             });
         }
     }

@@ -58,11 +58,11 @@ impl NamenodeService {
         Ok(Reply::new(&joined?))
     }
 
-    async fn try_join(&self, request: JoinRequest) -> Result<Enrolment, RpcError> {
+    async fn try_join(&self, mut request: JoinRequest) -> Result<Enrolment, RpcError> {
         let (authority, is_stored) = self.authority()?;
         let token: JoinToken = request.token.parse()?;
         let secret = authority::join_secret(&authority, &self.recovered_as()?);
-        let permitted = token.verify(&secret, authority::now_ms(&self.clock))?;
+        let (permitted, scope) = token.verify(&secret, authority::now_ms(&self.clock))?;
         let roles = Roles::from_bits(request.machine.roles);
         if let Some(role) = roles.iter().find(|&it| !permitted.contains(it)) {
             return Err(refused(format!(
@@ -72,6 +72,12 @@ impl NamenodeService {
         }
         let invalid = |cause: String| RpcError::new(ErrorCode::InvalidArgument, cause);
         authority::check(&request.machine).map_err(invalid)?;
+        request.machine.scope = scope.normalised()?;
+        if request.machine.scope.is_some() {
+            request.machine.roles = Roles::from_iter(roles.iter().chain([Role::Scoped]))
+                .bits()
+                .into();
+        }
         let machine = MachineRecord {
             description: request.machine,
             public_key: requested_key(&request.request).map_err(|it| invalid(it.to_string()))?,
@@ -86,10 +92,12 @@ impl NamenodeService {
                 .is_some();
             self.commit(CommandKind::SetMachine(machine.clone()))
                 .await?;
-            if has_joined && !roles.contains(Role::Superuser) {
+            if has_joined {
                 let id = machine_id(&machine.public_key);
                 self.revoke_matching(|_, token| {
-                    token.bearer.uid == 0 && token.login.as_ref().is_some_and(|it| it.machine == id)
+                    let has_lost_rights = token.bearer.scope != machine.description.scope
+                        || (token.bearer.uid == 0 && !roles.contains(Role::Superuser));
+                    has_lost_rights && token.login.as_ref().is_some_and(|it| it.machine == id)
                 })
                 .await?;
             }
@@ -131,13 +139,16 @@ impl NamenodeService {
             None => {
                 // A removed namenode still has the key of the previous CA.
                 let current = authority.certificate.as_bytes();
-                if shown.is_authority || find_issuer(&certificate, current).is_none() {
+                let description = authority::described_by(&shown);
+                // A certificate does not say which scope its machine has.
+                let is_scoped = Roles::from_bits(description.roles).contains(Role::Scoped);
+                if is_scoped || shown.is_authority || find_issuer(&certificate, current).is_none() {
                     return Err(refused(
                         "this cluster does not know the machine: run `sudo dfs join` again",
                     ));
                 }
                 let machine = MachineRecord {
-                    description: authority::described_by(&shown),
+                    description,
                     public_key: shown.public_key,
                     lineage: authority.lineage,
                     is_removed: false,

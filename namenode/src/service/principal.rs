@@ -43,10 +43,10 @@ impl Principal {
     pub fn owner(&self) -> String {
         match self {
             Self::Believed => String::new(),
-            Self::Local(user) => format!("user {}", user.uid),
+            Self::Local(user) => session_owner::of_user(user),
             Self::Operator => "operator".to_owned(),
             Self::Node => "node".to_owned(),
-            Self::User(_, record) => format!("user {}", record.bearer.uid),
+            Self::User(_, record) => session_owner::of_user(&record.bearer),
         }
     }
 
@@ -219,7 +219,23 @@ impl NamenodeService {
     }
 
     /// In whose name a request is carried out. A request's own token counts more than its connection's.
+    /// Refuses a token with a scope, so a method serves none unless it is written for that.
     pub(super) async fn caller(
+        &self,
+        principal: &Principal,
+        claimed: Caller,
+    ) -> Result<Caller, RpcError> {
+        let caller = self.caller_with_scope(principal, claimed).await?;
+        match &caller.scope {
+            Some(scope) => Err(scope
+                .refusal("a token with a scope cannot administer")
+                .into()),
+            None => Ok(caller),
+        }
+    }
+
+    /// Like [`Self::caller`], for a method that keeps to the caller's scope.
+    pub(super) async fn caller_with_scope(
         &self,
         principal: &Principal,
         claimed: Caller,
@@ -227,14 +243,14 @@ impl NamenodeService {
         Ok(self.identify(principal, claimed).await?.0)
     }
 
-    /// Like [`Self::caller`], with the token that says so.
+    /// Like [`Self::caller_with_scope`], with the token that says so.
     pub(super) async fn identify(
         &self,
         principal: &Principal,
         mut claimed: Caller,
     ) -> Result<(Caller, Option<(u64, UserTokenRecord)>), RpcError> {
         let token = std::mem::take(&mut claimed.token);
-        claimed.session = 0;
+        (claimed.session, claimed.scope) = (0, None);
         check_caller(&claimed)?;
         let (id, record) = match principal {
             Principal::Believed => return Ok((claimed, None)),
@@ -271,7 +287,10 @@ impl NamenodeService {
             Principal::User(id, record) => (*id, record.clone()),
         };
         let caller = if record.acts_for_others {
-            claimed
+            Caller {
+                scope: record.bearer.scope.clone(),
+                ..claimed
+            }
         } else {
             Caller {
                 umask: claimed.umask,

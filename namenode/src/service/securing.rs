@@ -270,10 +270,18 @@ impl NamenodeService {
                     let message = "a join token lasts at most a year, and makes no operator";
                     return Err(RpcError::new(ErrorCode::InvalidArgument, message));
                 }
+                let scope = terms.scope.normalised()?;
+                let is_client = roles
+                    .iter()
+                    .all(|it| matches!(it, Role::Machine | Role::Superuser));
+                if scope.is_some() && !is_client {
+                    let message = "only a client can have a scope, because a node reaches all data";
+                    return Err(RpcError::new(ErrorCode::InvalidArgument, message));
+                }
                 let token = authority::join_token(
                     &record.authority,
                     &self.recovered_as()?,
-                    roles,
+                    (roles, &scope.unwrap_or_default()),
                     lifetime,
                     &self.clock,
                 );

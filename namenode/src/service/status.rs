@@ -140,7 +140,7 @@ impl NamenodeService {
         let mut status = self.controllers.background_status()?;
         match principal {
             Principal::Believed | Principal::Operator => {}
-            Principal::User(_, token) if token.bearer.uid == 0 => {}
+            Principal::User(_, token) if token.bearer.sees_all_paths() => {}
             _ => hide_causes(&mut status),
         }
         self.limit_margin(&mut status);

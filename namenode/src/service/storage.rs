@@ -32,8 +32,11 @@ impl NamenodeService {
         } = request.decode()?;
         let caller = Caller {
             session: 0,
-            ..self.caller(principal, caller).await?
+            ..self.caller_with_scope(principal, caller).await?
         };
+        if let Some(scope) = caller.scope.as_ref().filter(|it| it.is_read_only) {
+            return Err(scope.refusal("nothing can be changed").into());
+        }
         let command = SetStoragePolicy {
             caller: caller.clone(),
             path: path.clone(),
@@ -90,7 +93,7 @@ impl NamenodeService {
         request: Request,
     ) -> Result<Reply, RpcError> {
         let GetStoragePolicyRequest { caller, path } = request.decode()?;
-        let caller = self.caller(principal, caller).await?;
+        let caller = self.caller_with_scope(principal, caller).await?;
         let reply = self.read_as_leader(
             Payer::new(from, &caller, 0).for_request("storage"),
             move |read| effective_policy(read, &caller, &path),
@@ -111,7 +114,7 @@ impl NamenodeService {
         request: Request,
     ) -> Result<Reply, RpcError> {
         let mut request: StorageUsageRequest = request.decode()?;
-        request.caller = self.caller(principal, request.caller).await?;
+        request.caller = self.caller_with_scope(principal, request.caller).await?;
         let controllers = self.controllers.clone();
         let page = self.read_as_leader(
             Payer::new(from, &request.caller, 0).for_request("storage"),

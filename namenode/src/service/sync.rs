@@ -26,7 +26,7 @@ impl NamenodeService {
         request: Request,
     ) -> Result<Reply, RpcError> {
         let request: SyncRequest = request.decode()?;
-        self.caller(principal, request.caller).await?;
+        self.caller_with_scope(principal, request.caller).await?;
         self.group.require_leader()?;
         self.group.linearize().await?;
         let (file, offset) = (InodeId(request.inode), request.close_from.unwrap_or(0));

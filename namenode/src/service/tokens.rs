@@ -1,7 +1,7 @@
 //! Tokens of users: issue, list, renew, revoke; and who a caller is.
 
-use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::common::Caller;
+use cairn_protocol::messages::scope::Scope;
 use cairn_protocol::messages::user_token::{
     ChangeTokenReply, ChangeTokenRequest, IssueTokenReply, IssueTokenRequest, ListTokensReply,
     ListTokensRequest, TokenInfo, WhoAmIReply, WhoAmIRequest,
@@ -9,6 +9,7 @@ use cairn_protocol::messages::user_token::{
 use cairn_protocol::rpc::{Reply, Request, RpcError};
 use cairn_protocol::s3_key::is_gateway_token;
 use cairn_protocol::user_token::{UserTokenKey, claimed_id};
+use cairn_protocol::{ErrorCode, Failure};
 
 use super::principal::{Principal, user_token_key};
 use super::{NamenodeService, internal};
@@ -22,12 +23,32 @@ const PAGE_MAX: usize = 1_000;
 /// No token is good for longer, renewed or not.
 const LIFETIME_MS_MAX: u64 = 10 * 365 * 24 * 3600 * 1000;
 
+const NAME_BYTES_MAX: usize = 100;
+
+/// Whether a caller may see and change a token. With a scope, it has only those that are no wider.
+fn is_managed_by(caller: &Caller, bearer: &Caller) -> bool {
+    match (&caller.scope, &bearer.scope) {
+        (None, _) => caller.uid == 0 || bearer.uid == caller.uid,
+        (Some(own), Some(other)) => bearer.uid == caller.uid && own.includes(other),
+        (Some(_), None) => false,
+    }
+}
+
+/// The scope of a new token, which inherits that of its issuer.
+fn scope_for(issuer: &Caller, wanted: Option<&Scope>) -> Result<Option<Box<Scope>>, Failure> {
+    let wanted = wanted.map(Scope::normalised).transpose()?.flatten();
+    match &issuer.scope {
+        Some(own) => Ok(Some(Box::new(own.narrowed(&wanted.unwrap_or_default())?))),
+        None => Ok(wanted),
+    }
+}
+
 /// Fails where everybody is believed: whoever could get tokens there would have them still when nobody is any more.
 pub(super) fn check_proved(principal: &Principal) -> Result<(), RpcError> {
     match principal {
         Principal::Believed | Principal::Local(_) => Err(RpcError::new(
             ErrorCode::NotSupported,
-            "user tokens require auth = \"tokens\" in [security]",
+            "user tokens and their scopes require auth = \"tokens\" in [security]",
         )),
         _ => Ok(()),
     }
@@ -90,16 +111,25 @@ impl NamenodeService {
             let message = "a token's lifetime must be 1 ms to 10 years";
             return Err(RpcError::new(ErrorCode::InvalidArgument, message));
         }
-        let uid = caller.uid;
+        if request.name.len() > NAME_BYTES_MAX || request.name.contains(char::is_control) {
+            let message = format!("a token's name is one line of at most {NAME_BYTES_MAX} bytes");
+            return Err(RpcError::new(ErrorCode::InvalidArgument, message));
+        }
+        let (uid, scope) = (
+            caller.uid,
+            scope_for(&caller, request.bearer.scope.as_deref())?,
+        );
+        let acts_for_others = shown.as_ref().is_some_and(|it| it.1.acts_for_others);
         let (mut bearer, mut user, mut until_ms) = (request.bearer, request.user, u64::MAX);
         bearer.token.clear();
-        if caller.uid != 0 {
+        if caller.uid != 0 || (caller.scope.is_some() && !acts_for_others) {
             if bearer.uid != caller.uid || request.acts_for_others {
                 let message = "only the superuser may issue a token for another user";
                 return Err(RpcError::new(ErrorCode::NotPermitted, message));
             }
             bearer = caller;
         }
+        bearer.scope = scope;
         let is_s3_key = kind == TokenKind::S3Key;
         let renewer = match kind {
             TokenKind::Delegation { renewer } => Some(renewer),
@@ -142,6 +172,7 @@ impl NamenodeService {
             renewer,
             real_user,
             outlives_parent,
+            name: request.name,
         });
         let id = self.commit(command).await?.id;
         audit("issued", id, &self.token_info(id)?, uid, parent);
@@ -172,7 +203,7 @@ impl NamenodeService {
         request: Request,
     ) -> Result<Reply, RpcError> {
         let request: ListTokensRequest = request.decode()?;
-        let caller = self.caller(principal, request.caller).await?;
+        let caller = self.caller_with_scope(principal, request.caller).await?;
         self.group.linearize().await?;
         let store = self.group.state().store();
         let (mut tokens, mut seen, mut next_after_id) = (Vec::new(), 0, 0);
@@ -184,7 +215,7 @@ impl NamenodeService {
                     return Ok(false);
                 }
                 seen += 1;
-                if caller.uid == 0 || record.bearer.uid == caller.uid {
+                if is_managed_by(&caller, &record.bearer) {
                     tokens.push(info(id, record));
                 }
                 Ok(true)
@@ -216,7 +247,10 @@ impl NamenodeService {
         let is_renewer = shown.as_ref().is_some_and(|(_, own)| {
             !own.user.is_empty() && record.renewer.as_ref() == Some(&own.user)
         });
-        if caller.uid != 0 && record.bearer.uid != caller.uid && !is_renewer {
+        if !is_managed_by(&caller, &record.bearer) && !is_renewer {
+            if let Some(scope) = &caller.scope {
+                return Err(scope.refusal(&format!("token {id}")).into());
+            }
             let message =
                 format!("token {id}: only its user, its renewer and the superuser may change it");
             return Err(RpcError::new(ErrorCode::NotPermitted, message));
@@ -279,6 +313,8 @@ fn audit(what: &str, id: u64, info: &TokenInfo, by_uid: u32, by_token: u64) {
         user = info.user,
         uid = info.bearer.uid,
         acts_for_others = info.acts_for_others,
+        name = Some(info.name.as_str()).filter(|it| !it.is_empty()),
+        scope = info.bearer.scope.as_ref().map(ToString::to_string),
         by_uid,
         by_token,
         outcome = what,
@@ -297,5 +333,6 @@ pub(super) fn info(id: u64, record: UserTokenRecord) -> TokenInfo {
         renewable_until_ms: record.renewable_until_ms,
         revoked: record.revoked,
         is_s3_key: record.is_s3_key,
+        name: record.name,
     }
 }

@@ -18,7 +18,9 @@ impl NamenodeService {
         request: Request,
     ) -> Result<Reply, RpcError> {
         let request: ListTrashRequest = request.decode()?;
-        let caller = self.caller(principal, request.caller.clone()).await?;
+        let caller = self
+            .caller_with_scope(principal, request.caller.clone())
+            .await?;
         if request.flushes_mounts {
             self.group.require_leader()?;
             self.controllers.flush_mounts(InodeId::ROOT).await?;

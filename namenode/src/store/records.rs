@@ -739,6 +739,9 @@ pub struct UserTokenRecord {
     /// The proxy user that obtained it, if any. Level 13.
     #[prost(string, tag = "302")]
     pub real_user: String,
+    /// Says what it is for. Level 17.
+    #[prost(string, tag = "303")]
+    pub name: String,
 }
 
 /// The login that a token belongs to.

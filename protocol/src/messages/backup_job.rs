@@ -188,6 +188,7 @@ mod tests {
             quota: Some(Quota {
                 names: Some(3),
                 space: Some(4),
+                ..Quota::default()
             }),
             storage_policy: Some(StoragePolicy::default()),
             is_trash_exempt: true,

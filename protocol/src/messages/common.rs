@@ -24,6 +24,16 @@ pub struct Caller {
     /// Its session: whose delegations are its own. Namenodes put it in, and believe no other.
     #[prost(uint64, tag = "6")]
     pub session: u64,
+    /// What its token is limited to. Namenodes put it in, and believe no other. Level 17.
+    #[prost(message, optional, boxed, tag = "7")]
+    pub scope: Option<Box<super::scope::Scope>>,
+}
+
+impl Caller {
+    /// Whether it is the superuser, and no scope keeps it from any path.
+    pub fn sees_all_paths(&self) -> bool {
+        self.uid == 0 && self.scope.as_ref().is_none_or(|it| it.paths.is_empty())
+    }
 }
 
 impl std::fmt::Debug for Caller {

@@ -141,6 +141,7 @@ mod tests {
             umask: 0,
             token: Vec::new(),
             session: 0,
+            scope: None,
         };
         let request = ChangesRequest {
             caller,

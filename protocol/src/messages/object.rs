@@ -26,6 +26,14 @@ pub const UPLOADS: &str = ".s3-uploads";
 /// The extended attribute that marks a directory in [`UPLOADS`] as an upload.
 pub const UPLOAD_XATTR: &str = "user.s3.upload";
 
+/// The part of [`UPLOAD_XATTR`] that namenodes read.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct UploadTarget {
+    /// The key of the object that the upload will become.
+    #[prost(string, tag = "1")]
+    pub key: String,
+}
+
 /// Fails unless `key` is a relative path in normal form, with an optional slash at its end.
 pub fn check_key(key: &str) -> Result<(), Failure> {
     if key.len() > KEY_BYTES_MAX {

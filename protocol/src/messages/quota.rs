@@ -79,6 +79,28 @@ pub struct Quota {
     /// Most bytes across all replicas.
     #[prost(uint64, optional, tag = "2")]
     pub space: Option<u64>,
+    /// The limit on names of each directory in this one that has none of its own. Level 17.
+    #[prost(uint64, optional, tag = "3")]
+    pub each_child_names: Option<u64>,
+    /// The same for space.
+    #[prost(uint64, optional, tag = "4")]
+    pub each_child_space: Option<u64>,
+}
+
+impl Quota {
+    /// What it sets for the directories in its own.
+    pub fn of_each_child(self) -> Self {
+        Self {
+            names: self.each_child_names,
+            space: self.each_child_space,
+            ..Self::default()
+        }
+    }
+
+    /// Whether it limits the directories in its own.
+    pub fn limits_children(self) -> bool {
+        self.of_each_child() != Self::default()
+    }
 }
 
 /// A new value for one limit.
@@ -101,6 +123,12 @@ pub struct SetQuota {
     /// Absent keeps the limit on space.
     #[prost(message, optional, tag = "3")]
     pub space: Option<LimitChange>,
+    /// Absent keeps [`Quota::each_child_names`]. Level 17.
+    #[prost(message, optional, tag = "4")]
+    pub each_child_names: Option<LimitChange>,
+    /// Absent keeps [`Quota::each_child_space`]. Level 17.
+    #[prost(message, optional, tag = "5")]
+    pub each_child_space: Option<LimitChange>,
 }
 
 /// Asks for the totals of a directory, which needs permission to read and search it. Fails with
@@ -143,7 +171,7 @@ pub struct Usage {
     /// What lies below the directory.
     #[prost(message, required, tag = "1")]
     pub totals: Totals,
-    /// Its own limits.
+    /// Its own limits, or else those that its parent sets for each child.
     #[prost(message, required, tag = "2")]
     pub quota: Quota,
     /// Among its own name quota and those above it, the one with the least remaining.
@@ -183,6 +211,10 @@ pub struct ListQuotas {
     /// The inode of the last directory of the previous page; 0 at first.
     #[prost(uint64, tag = "1")]
     pub after: u64,
+    /// Asks instead for the 100 directories that have used most of a limit, including those with a
+    /// limit for each child of their parent. A namenode of 0.5.0 ignores this.
+    #[prost(bool, tag = "2")]
+    pub fullest: bool,
 }
 
 /// The answer to [`ListQuotas`].

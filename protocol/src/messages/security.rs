@@ -1,6 +1,7 @@
 //! The cluster's own CA, the machines that have joined, and their agents (ADR 70). Feature level 17.
 
 use super::common::{Caller, FailureInfo};
+use super::scope::Scope;
 use crate::net::Openness;
 
 /// The CA that the namenodes keep. All texts are PEM.
@@ -62,6 +63,9 @@ pub struct MachineDescription {
     /// The bits of its [`Roles`](crate::net::Roles).
     #[prost(uint32, tag = "3")]
     pub roles: u32,
+    /// What the tokens of its users are limited to. The join token decides it.
+    #[prost(message, optional, boxed, tag = "4")]
+    pub scope: Option<Box<Scope>>,
 }
 
 /// A machine's certificate, and what else it must know of the cluster.
@@ -122,7 +126,7 @@ pub enum SecurityAction {
 }
 
 /// What a join token permits.
-#[derive(Clone, Copy, PartialEq, prost::Message)]
+#[derive(Clone, PartialEq, prost::Message)]
 pub struct JoinTokenTerms {
     /// The bits of the roles.
     #[prost(uint32, tag = "1")]
@@ -130,6 +134,9 @@ pub struct JoinTokenTerms {
     /// How long machines can join with it.
     #[prost(uint64, tag = "2")]
     pub lifetime_ms: u64,
+    /// The scope of the machines that join with it.
+    #[prost(message, required, tag = "3")]
+    pub scope: Scope,
 }
 
 /// The reply to a [`SecurityRequest`].

@@ -12,7 +12,7 @@ pub struct IssueTokenRequest {
     /// Name of the user that it is for; for people, and for HTTP clients that say who they are.
     #[prost(string, tag = "2")]
     pub user: String,
-    /// The user that it is for.
+    /// The user that it is for, with the scope that it is to have.
     #[prost(message, required, tag = "3")]
     pub bearer: Caller,
     /// How long it is good, unless it is renewed.
@@ -24,6 +24,9 @@ pub struct IssueTokenRequest {
     /// Its bearer may speak for others: a mount for all users of its machine.
     #[prost(bool, tag = "6")]
     pub acts_for_others: bool,
+    /// Says what it is for. Level 17.
+    #[prost(string, tag = "7")]
+    pub name: String,
 }
 
 /// A new token.
@@ -76,6 +79,16 @@ pub struct TokenInfo {
     /// It is an S3 key.
     #[prost(bool, tag = "50")]
     pub is_s3_key: bool,
+    /// Says what it is for; may be empty.
+    #[prost(string, tag = "51")]
+    pub name: String,
+}
+
+impl TokenInfo {
+    /// The id as the access key of S3. Some clients refuse one of fewer than 3 characters.
+    pub fn access_key(&self) -> String {
+        format!("{:03}", self.id)
+    }
 }
 
 /// One page of tokens: all for the superuser, else the caller's own.

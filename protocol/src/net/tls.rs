@@ -39,17 +39,20 @@ pub enum Role {
     Machine,
     /// With `Machine`: its root is the cluster's superuser.
     Superuser,
+    /// With `Machine`: it has a scope, so it gets no tokens where the record of that is missing.
+    Scoped,
 }
 
 impl Role {
     /// Every role.
-    pub const ALL: [Role; 6] = [
+    pub const ALL: [Role; 7] = [
         Role::Namenode,
         Role::Datanode,
         Role::Operator,
         Role::S3,
         Role::Machine,
         Role::Superuser,
+        Role::Scoped,
     ];
 
     /// As hellos and people say it.
@@ -61,6 +64,7 @@ impl Role {
             Self::S3 => "s3",
             Self::Machine => "machine",
             Self::Superuser => "superuser",
+            Self::Scoped => "scoped",
         }
     }
 
@@ -78,6 +82,7 @@ impl Role {
             Self::S3 => "s3.role.cairn.internal",
             Self::Machine => "machine.role.cairn.internal",
             Self::Superuser => "superuser.role.cairn.internal",
+            Self::Scoped => "scoped.role.cairn.internal",
         }
     }
 }

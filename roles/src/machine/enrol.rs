@@ -98,7 +98,7 @@ fn first_token(authority: &ClusterAuthority) -> anyhow::Result<JoinToken> {
     Ok(authority::join_token(
         authority,
         &[],
-        any.permitted(),
+        (any.permitted(), &Default::default()),
         FIRST_TOKEN_LIFETIME,
         &Clock::system(),
     )?)

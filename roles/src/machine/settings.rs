@@ -175,7 +175,12 @@ impl Settings {
         hosts.dedup();
         self.roles = roles;
         let roles = roles.roles().bits().into();
-        let machine = MachineDescription { name, hosts, roles };
+        let machine = MachineDescription {
+            name,
+            hosts,
+            roles,
+            scope: None,
+        };
         cairn_namenode::authority::check(&machine).map_err(anyhow::Error::msg)?;
         Ok(machine)
     }

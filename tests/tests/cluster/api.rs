@@ -576,6 +576,15 @@ async fn dashboards_and_alerts_name_metrics_that_exist() {
     for state in ["suspended", "overdue"] {
         exposed.insert(format!("dfs_namenode_cluster_expiry_{state}"));
     }
+    // Only the superuser's scrape gets these. `e2e/scopes` reads them.
+    for name in [
+        "space_used_bytes",
+        "space_limit_bytes",
+        "names_used",
+        "names_limit",
+    ] {
+        exposed.insert(format!("dfs_quota_{name}"));
+    }
     // Exported only with a stalled client. The generated reference pins the names.
     for state in ["stalled", "blocking"] {
         exposed.insert(format!("dfs_namenode_cluster_client_{state}_seconds"));

@@ -99,6 +99,7 @@ fn nobody() -> Caller {
         umask: 0,
         token: Vec::new(),
         session: 0,
+        scope: None,
     }
 }
 

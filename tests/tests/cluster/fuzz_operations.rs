@@ -252,6 +252,7 @@ impl Imagination {
                 location: self.location(),
                 names: self.maybe(Self::limit),
                 space: self.maybe(Self::limit),
+                ..SetQuota::default()
             }),
             Kind::ChangeSnapshots(_) => Kind::ChangeSnapshots(ChangeSnapshots {
                 location: self.location(),

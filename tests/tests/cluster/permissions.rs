@@ -17,6 +17,7 @@ async fn user(cluster: &mut MiniCluster, uid: u32, groups: &[u32]) -> FileSystem
         umask: 0,
         token: Vec::new(),
         session: 0,
+        scope: None,
     };
     cluster.client_as(caller).await.unwrap()
 }
@@ -167,6 +168,7 @@ async fn where_everybody_is_believed_nobody_gets_a_token_for_the_day_when_that_e
         lifetime: Duration::from_secs(3600),
         renewable: Duration::ZERO,
         acts_for_others: true,
+        name: String::new(),
     };
     let error = root.issue_token(wish).await.unwrap_err();
     assert_eq!(error.code(), ErrorCode::NotSupported, "{error}");

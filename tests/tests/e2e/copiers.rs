@@ -36,6 +36,7 @@ fn unusual_values() -> InodeProperties {
         quota: Some(Quota {
             names: Some(77),
             space: None,
+            ..Quota::default()
         }),
         is_trash_exempt: true,
         replication: 2,

@@ -64,6 +64,7 @@ mod readme;
 mod released_clients;
 mod released_data;
 mod s3;
+mod scopes;
 mod scripts;
 mod security;
 mod settings;

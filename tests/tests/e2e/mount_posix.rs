@@ -66,6 +66,35 @@ fn pjdfstest(
 }
 
 #[test]
+fn pjdfstest_finds_nothing_in_one_directory_with_a_token_for_only_that() {
+    if !can_mount() || Tools::with(&["pjdfstest"]).is_none() {
+        return;
+    }
+    let work = tempfile::tempdir().expect("a directory");
+    let cluster = Cluster::up(&work, &["--secure", "--datanodes", "1"]);
+    cluster.run(["mkdir", "-p", "/site/home"]).ok();
+    let token = work.path().join("token").display().to_string();
+    let issue = "token issue root --acts-for-others --path /site/home --out";
+    cluster.run(issue.split(' ').chain([token.as_str()])).ok();
+    let mut command = cluster.command(["mount", "-f", "--token-file", &token, "cairn:/site/home"]);
+    command
+        .env_remove("CAIRN_CERTIFICATE")
+        .env_remove("CAIRN_KEY");
+    let dfs = command.get_program().to_owned();
+    let mounted = Mounted::start(command, work.path().join("mnt"), &[]);
+    let done = pjdfstest(&work, &dfs, mounted.path(), false, &[]);
+    assert_eq!(
+        done.status,
+        Some(0),
+        "{}\n{}",
+        String::from_utf8_lossy(&done.out),
+        done.err
+    );
+    let beside = cluster.run(["ls", "/site"]).ok();
+    assert_eq!(beside, b"home\n");
+}
+
+#[test]
 fn pjdfstest_finds_nothing() {
     if !can_mount() || Tools::with(&["pjdfstest"]).is_none() {
         return;

@@ -79,7 +79,8 @@ pub(super) enum CaCommand {
 }
 
 fn role(text: &str) -> Result<Role, String> {
-    let role = Role::from_name(text).filter(|it| !matches!(it, Role::Machine | Role::Superuser));
+    let role = Role::from_name(text)
+        .filter(|it| !matches!(it, Role::Machine | Role::Superuser | Role::Scoped));
     role.ok_or_else(|| "namenode, datanode, operator or s3".to_owned())
 }
 

@@ -13,15 +13,19 @@ use cairn_roles::machine::RoleOptions;
 use clap::{Args, Subcommand};
 
 use crate::output::{Align, Table};
+use crate::scope::ScopeOptions;
 use crate::session::{Session, Usage};
 
 /// Print a token with which machines can `dfs join` in the given roles.
 ///
 /// Any number of machines can use it until it expires. Run this as root on a namenode's machine.
+/// With --client, --path and --read-only limit the tokens of all users of those machines.
 #[derive(Debug, Args)]
 pub(super) struct JoinToken {
     #[command(flatten)]
     roles: RoleOptions,
+    #[command(flatten)]
+    scope: ScopeOptions,
     /// How long the token is valid.
     #[arg(long, value_name = "TIME", default_value = "1h", value_parser = duration::parse)]
     lifetime: Duration,
@@ -35,6 +39,7 @@ impl JoinToken {
         let terms = JoinTokenTerms {
             roles: self.roles.permitted().bits().into(),
             lifetime_ms: self.lifetime.as_millis().try_into()?,
+            scope: *self.scope.scope()?.unwrap_or_default(),
         };
         Ok(fs
             .change_security(SecurityAction::IssueJoinToken(terms))
@@ -74,14 +79,15 @@ impl MachineCommand {
         let mut machines = Vec::from_iter(all(&session.fs).await?);
         let Self::Rm { machine: named } = self else {
             machines.sort_by(|a, b| a.1.name.cmp(&b.1.name));
-            let mut table = Table::new(&[Align::Left; 3]);
-            table.row(["ID", "NAME", "ROLES"].map(str::to_owned));
+            let mut table = Table::new(&[Align::Left; 4]);
+            table.row(["ID", "NAME", "ROLES", "SCOPE"].map(str::to_owned));
             for (id, machine) in machines {
                 let roles = Roles::from_bits(machine.roles)
                     .iter()
-                    .filter(|it| *it != Role::Machine);
+                    .filter(|it| !matches!(it, Role::Machine | Role::Scoped));
                 let roles = Vec::from_iter(["client"].into_iter().chain(roles.map(Role::name)));
-                table.row([format!("{id:016x}"), machine.name, roles.join(",")]);
+                let scope = machine.scope.map(|it| it.to_string()).unwrap_or_default();
+                table.row([format!("{id:016x}"), machine.name, roles.join(","), scope]);
             }
             return Ok(table.print(&mut session.out, "  ")?);
         };

@@ -4,6 +4,8 @@
 use std::ffi::OsString;
 use std::path::Path;
 
+use super::source::Source;
+
 /// What was typed for mount(8) or umount(8) as a command line of ours; `None` if the program was called by another name.
 pub(crate) fn as_helper(arguments: impl Iterator<Item = OsString>) -> Option<Vec<OsString>> {
     let mut arguments = arguments;
@@ -51,8 +53,8 @@ fn as_mount(mut arguments: impl Iterator<Item = OsString>) -> Vec<OsString> {
             source if !source_known => {
                 source_known = true;
                 // One that names nobody means the configured cluster.
-                if !matches!(source, Some("" | "none" | "cairn" | "cairn:/")) {
-                    line.extend(["--cluster".into(), argument.clone()]);
+                if let Some(cluster) = source.and_then(|it| Source::parse(it).cluster) {
+                    line.extend(["--cluster".into(), cluster.into()]);
                 }
                 // By this word `mount -a` sees that it is mounted.
                 line.extend(["--source".into(), argument]);

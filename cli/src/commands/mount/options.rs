@@ -251,7 +251,9 @@ pub(super) fn parse(words: &[String], sloppy: bool) -> anyhow::Result<Options> {
                 bail!("mount option `{word}`: mount first, then run `mount --make-{word}`");
             }
             ("bind" | "rbind" | "X-mount.subdir", _) => {
-                bail!("mount option `{word}`: mount the whole cluster, then use `mount --bind`");
+                bail!(
+                    "mount option `{word}`: name the directory in the source, as in cairn:/home, or use `mount --bind`"
+                );
             }
             // When a mount is changed, mount(8) repeats what the kernel's table says of it.
             ("default_permissions", None)

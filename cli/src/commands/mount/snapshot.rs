@@ -25,6 +25,13 @@ impl Mount {
         mut options: Options,
     ) -> Result<Ending> {
         init_logs("warn,fuser=off")?;
+        let directory = self
+            .source()?
+            .and_then(|it| super::Source::parse(it).directory);
+        ensure!(
+            directory.is_none_or(|it| it == "/"),
+            "snapshot= names the directory to mount, so the source must name none"
+        );
         let (path, succession) = (
             options.snapshot.take().unwrap_or_default(),
             &self.succession,

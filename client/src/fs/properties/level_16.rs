@@ -50,6 +50,9 @@ pub(super) async fn set(
             }
             Property::Quota => {
                 let quota = values.quota.unwrap_or_default();
+                if quota.limits_children() {
+                    return Err(crate::fs::tokens::needs_level_17("a quota for each child"));
+                }
                 let change = |limit| Some(LimitChange { limit });
                 fs.set_quota(inode, change(quota.names), change(quota.space))
                     .await?;

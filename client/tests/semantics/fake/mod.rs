@@ -294,6 +294,7 @@ impl FakeCluster {
             umask: 0,
             token: Vec::new(),
             session: 0,
+            scope: None,
         };
         let namenodes = self.state().namenodes.clone();
         let mut config = ClusterConfig::new(namenodes, caller);

@@ -80,6 +80,7 @@ impl Call {
             caller: user.caller.clone(),
             by_proxy: false,
             real_user: None,
+            token: Default::default(),
         };
         who.prepare_to_create(&user.shared, path)
             .await
@@ -175,11 +176,12 @@ impl Request {
                 .split_first()
                 .map_or(("", &[][..]), |(path, others)| (path, others));
             let destination = others.join(",");
-            let (user, real_user) = self.user.names();
+            let (user, real_user, token) = self.user.names();
             let entry = Entry {
                 time_ms: self.shared.now_ms(),
                 user: &user,
                 real_user: real_user.as_deref(),
+                token: &token,
                 from: self.from,
                 operation: name,
                 path,

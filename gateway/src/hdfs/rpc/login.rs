@@ -158,13 +158,13 @@ impl Identity {
         }
     }
 
-    /// The user, and the proxy that acts for it.
-    pub(super) fn names(&self) -> (String, Option<String>) {
+    /// The user, and the proxy that acts for it, and what the audit log says of its token.
+    pub(super) fn names(&self) -> (String, Option<String>, crate::request::TokenFacts) {
         match self {
-            Self::Claimed(name) => (name.clone(), None),
+            Self::Claimed(name) => (name.clone(), None, Default::default()),
             Self::Token(login) | Self::Kerberos(login, _) => {
                 let who = Who::of(&login.grant());
-                (who.name, who.real_user)
+                (who.name, who.real_user, who.token)
             }
         }
     }

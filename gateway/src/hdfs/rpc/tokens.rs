@@ -23,6 +23,7 @@ pub(super) async fn get(call: &mut Call, request: DelegationTokenRequest) -> Res
         lifetime: LIFETIME,
         renewable: RENEWABLE,
         acts_for_others: false,
+        name: String::new(),
     };
     let grant = user.fs.issue_delegation_token(wish, &request.renewer).await;
     let grant = grant.map_err(|error| user.fail(error))?;

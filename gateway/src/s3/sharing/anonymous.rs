@@ -40,6 +40,7 @@ pub(in crate::s3) fn reader(shared: &Shared, target: &Target) -> Who {
         caller: anonymous_caller(&scope),
         by_proxy: false,
         real_user: None,
+        token: Default::default(),
     }
 }
 

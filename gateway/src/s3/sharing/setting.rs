@@ -43,7 +43,12 @@ impl Setting {
 
     /// `None` if it is not set. Otherwise fails unless the caller owns the bucket.
     async fn find(self, call: &Call, bucket: &str) -> S3Result<Option<String>> {
-        buckets::stat(call, bucket).await?;
+        let directory = buckets::stat(call, bucket).await?;
+        if call.caller.scope.is_some() {
+            // This fails for a bucket above the scope, whose settings name other prefixes.
+            let inside = call.fs.properties(directory.inode.into()).await;
+            inside.map_err(translate)?;
+        }
         let settings = fetch(&call.shared, bucket).await?;
         let document = match self {
             Self::Cors => settings.cors,

@@ -9,6 +9,7 @@ use cairn_protocol::messages::expiry::{
 };
 
 use super::{find, load, may_run, paths, suspension};
+use crate::namespace::scope::{self, Locator};
 use crate::namespace::{OpError, permission, quota, require_level};
 use crate::store::{self, Read};
 
@@ -21,6 +22,9 @@ pub(crate) fn list(
     now_ms: u64,
 ) -> Result<ListExpiryReply, OpError> {
     require_level(&read.cluster_record()?, level::V0_4)?;
+    if request.first == request.last {
+        scope::require_inside(read, &request.caller, request.first.into())?;
+    }
     let (mut reply, mut first) = (ListExpiryReply::default(), request.first);
     for _ in 0..PAGES_MAX {
         reply.next = 0;
@@ -75,7 +79,8 @@ fn status(
     let is_visible = status.may_run
         || caller.uid == top.inode.uid
         || (may_enter && find(read, caller, &policy.path)? == Some(top.id));
-    if !is_visible {
+    let is_in_scope = Locator::new(read, caller)?.position(top.id)?.is_inside();
+    if !is_visible || !is_in_scope {
         return Ok(None);
     }
     status.suspension = suspension(read, &policy, &top)?;
@@ -91,6 +96,7 @@ fn status(
         status.successor = paths::successor(read, &policy)?.map_or(0, |it| it.id.0);
     }
     policy.setter.groups.clear();
+    policy.setter.scope = None;
     status.policy = policy;
     Ok(Some(status))
 }

@@ -36,6 +36,9 @@ pub(super) fn apply(
         return Err(ErrorCode::Malformed.into());
     };
     let (id, mut ctx) = (InodeId(change.policy.directory), ctx.clone());
+    if change.action() != ExpiryAction::Set {
+        super::scope::require_inside(txn, &ctx.caller, id)?;
+    }
     let mut linked = Vec::new();
     match ExpiryAction::try_from(change.action) {
         Ok(ExpiryAction::Delete) => {

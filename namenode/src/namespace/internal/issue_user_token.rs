@@ -93,6 +93,7 @@ pub(super) fn apply(
         renewer: cmd.renewer.clone(),
         real_user: cmd.real_user.clone(),
         is_s3_key: cmd.is_s3_key,
+        name: cmd.name.clone(),
     };
     USER_TOKENS.put(txn, id, &record);
     TOKENS_OF_USER.put(txn, uid, id);

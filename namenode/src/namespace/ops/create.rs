@@ -47,19 +47,19 @@ pub(super) fn apply(txn: &mut Txn, cmd: &Create, ctx: &Context) -> Result<Outcom
 }
 
 fn find(txn: &mut Txn, cmd: &Create, ctx: &Context, follow: bool) -> Result<Stop, OpError> {
+    let mut walk = path::Walk::start_change(txn, &ctx.caller, &cmd.location)?;
+    walk.follow_last = follow;
     if cmd.parents && ctx.inherits_group {
         // As in HDFS, missing parents get the permissions of the directory above, whatever the umask.
         let mut ctx = ctx.clone();
         ctx.caller.umask = 0;
         let inherited = |above: u32| above & 0o777 | 0o300;
-        return tree::walk_making_parents(txn, &ctx, &cmd.location, inherited, follow);
+        return tree::walk_making_parents(txn, &ctx, (&mut walk, &cmd.location), inherited);
     }
     if cmd.parents {
         let mode = |_| parent_mode(cmd.mode);
-        return tree::walk_making_parents(txn, ctx, &cmd.location, mode, follow);
+        return tree::walk_making_parents(txn, ctx, (&mut walk, &cmd.location), mode);
     }
-    let mut walk = path::Walk::start_change(txn, &ctx.caller, &cmd.location)?;
-    walk.follow_last = follow;
     walk.advance(txn)
 }
 
@@ -259,7 +259,8 @@ fn make_orphan(
     ctx: &Context,
     kind: InodeKind,
 ) -> Result<OutcomeValue, OpError> {
-    let found = path::resolve(txn, &ctx.caller, &cmd.location, true)?;
+    // Its later name may be the top of a scope.
+    let (found, _) = path::resolve_visible(txn, &ctx.caller, &cmd.location, true)?;
     let (node, synced) = if inode::is_directory(&found.inode) {
         tree::check_may_add(&ctx.caller, &cmd.location, &found)?;
         let (mut node, synced) = make_inode(txn, cmd, ctx, kind, &found.inode)?;

@@ -10,6 +10,7 @@ use crate::namespace::context::Context;
 use crate::namespace::error::OpError;
 use crate::namespace::object::KeyWalk;
 use crate::namespace::path::Node;
+use crate::namespace::scope::Position;
 use crate::namespace::{inode, permission, tree};
 use crate::store::{self, Txn};
 
@@ -84,6 +85,7 @@ fn prune(txn: &mut Txn, ctx: &Context, mut walk: KeyWalk) -> Result<(), OpError>
         let is_set_up = record.snapshottable || record.has_quota || record.is_trash_exempt;
         let is_unused = record.is_implicit && record.entry_count == 1 && !is_set_up;
         if !is_unused
+            || !Position::of_admitted(txn, &ctx.caller, directory.id)?.is_inside()
             || store::expiry::get(txn, directory.id)?.is_some()
             || tree::check_may_remove(&ctx.caller, &walk.shown, walk.parent(), record).is_err()
         {

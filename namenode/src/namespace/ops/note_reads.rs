@@ -11,6 +11,7 @@ use super::transaction::ITEMS_MAX;
 use crate::namespace::context::Context;
 use crate::namespace::error::OpError;
 use crate::namespace::permission::READ;
+use crate::namespace::scope::{self, Position};
 use crate::namespace::{delegation, inode};
 use crate::store::{self, Txn};
 
@@ -50,7 +51,13 @@ fn note(txn: &mut Txn, read: &ReadNote, ctx: &Context) -> Result<(), OpError> {
     let is_known = inode::atime_ns(&record) == read.before_ns && before_ns < atime_ns;
     let may_read = inode::check_access(&ctx.caller, &location, &record, READ).is_ok();
     let ours = record.delegated_to == ctx.caller.session;
-    if is_known && may_read && (ours || !delegation::stands(txn, record.delegation())?) {
+    let is_in_scope = !scope::is_read_only(&ctx.caller)
+        && Position::of_admitted(txn, &ctx.caller, id)?.is_inside();
+    if is_known
+        && may_read
+        && is_in_scope
+        && (ours || !delegation::stands(txn, record.delegation())?)
+    {
         inode::set_atime(&mut record, atime_ns);
         store::inode::put(txn, id, &record);
     }

@@ -14,7 +14,7 @@ use crate::namespace::context::Context;
 use crate::namespace::error::OpError;
 use crate::namespace::object::{self, KeyWalk};
 use crate::namespace::path::{self, Node, Walk};
-use crate::namespace::{inode, replacement, tree};
+use crate::namespace::{inode, replacement, tree, upload};
 use crate::store::{self, StoreError, Txn};
 
 /// The mode of implicit directories, before the umask or the default access control list.
@@ -29,6 +29,13 @@ pub(super) fn apply(
     let publication = &cmd.publication;
     // Fails if the bucket is named by inode and lies in a removed tree.
     Walk::start_change(txn, &ctx.caller, &cmd.object.bucket)?;
+    if let Some((name, target)) = upload::begun_by(cmd).filter(|_| ctx.stamp.level >= level::V0_6) {
+        check(txn, cmd, &KeyWalk::new(txn, &ctx.caller, &target)?)?;
+        let made = upload::begin(txn, ctx, name, &target)?;
+        let node = describe(txn, ctx, made.id, publication)?;
+        store::inode::put(txn, node.id, &node.inode);
+        return Ok(inode::answer(&node));
+    }
     let mut walk = KeyWalk::new(txn, &ctx.caller, &cmd.object)?;
     check(txn, cmd, &walk)?;
     tree::check_may_add(&ctx.caller, &walk.shown, walk.parent())?;

@@ -2,6 +2,7 @@
 //! utimensat(2).
 
 use cairn_protocol::ErrorCode;
+use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::InodeKind;
 use cairn_protocol::messages::operation::{OutcomeValue, SetAttributes};
 
@@ -20,10 +21,12 @@ pub(super) fn apply(
     cmd: &SetAttributes,
     ctx: &Context,
 ) -> Result<OutcomeValue, OpError> {
-    let mut node = path::resolve(txn, &ctx.caller, &cmd.location, cmd.follow)?;
-    if changes_nothing(cmd) {
+    let (mut node, position) = path::resolve_visible(txn, &ctx.caller, &cmd.location, cmd.follow)?;
+    // A mount sends this for the root, to use up a position of its journal.
+    if changes_nothing(cmd) && (position.is_inside() || node.id == InodeId::ROOT) {
         return Ok(inode::answer(&node));
     }
+    position.require_inside(&ctx.caller, &cmd.location)?;
     check_owner(cmd, ctx, &node.inode)?;
     check_assigned(txn.cluster(), cmd.uid.into_iter().chain(cmd.gid))?;
     check_mode(cmd, ctx, &node.inode)?;

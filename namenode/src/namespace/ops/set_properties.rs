@@ -50,6 +50,12 @@ fn set(txn: &mut Txn, cmd: &SetProperties, ctx: &Context, what: Property) -> Res
                 location,
                 names: Some(LimitChange { limit: quota.names }),
                 space: Some(LimitChange { limit: quota.space }),
+                each_child_names: Some(LimitChange {
+                    limit: quota.each_child_names,
+                }),
+                each_child_space: Some(LimitChange {
+                    limit: quota.each_child_space,
+                }),
             };
             set_quota::apply(txn, &change, ctx).map(drop)
         }

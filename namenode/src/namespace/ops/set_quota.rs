@@ -33,8 +33,15 @@ pub(super) fn apply(txn: &mut Txn, cmd: &SetQuota, ctx: &Context) -> Result<Outc
     let quota = Quota {
         names: cmd.names.map_or(old.names, |it| it.limit),
         space: cmd.space.map_or(old.space, |it| it.limit),
+        each_child_names: cmd
+            .each_child_names
+            .map_or(old.each_child_names, |it| it.limit),
+        each_child_space: cmd
+            .each_child_space
+            .map_or(old.each_child_space, |it| it.limit),
     };
-    if quota.names == Some(0) || quota.names.max(quota.space) > Some(LIMIT_MAX) {
+    let is_invalid = |it: Quota| it.names == Some(0) || it.names.max(it.space) > Some(LIMIT_MAX);
+    if is_invalid(quota) || is_invalid(quota.of_each_child()) {
         let message = format!(
             "a quota is at most {LIMIT_MAX}, and at least 1 for names: the directory itself counts"
         );

@@ -56,7 +56,7 @@ fn grant(txn: &mut Txn, ctx: &Context, id: InodeId, round: u64) -> Result<bool, 
     let since_recall_ms = ctx.stamp.time_ms().saturating_sub(record.recalled_ms);
     let is_grantable = (record.recalled_ms == 0
         || u128::from(since_recall_ms) >= SHARED_COOLDOWN.as_millis())
-        && shared::is_shareable(txn, &ctx.caller, &record)?;
+        && shared::is_shareable(txn, &ctx.caller, id, &record)?;
     if !is_grantable {
         return Ok(false);
     }

@@ -119,7 +119,8 @@ fn take(
         && !is_replay
     {
         let id = InodeId(made.attributes.inode);
-        if step.inode == 0 && quota::is_tight(txn, id)? {
+        let is_above_scope = !made.attributes.handle.is_empty();
+        if is_above_scope || (step.inode == 0 && quota::is_tight(txn, id)?) {
             // Mounts of every version take this flag to mean that the directory is not delegated.
             made.attributes.has_acl = true;
         } else {
@@ -134,6 +135,7 @@ fn caller_of(step: &Step, ctx: &Context) -> Result<Caller, OpError> {
         None => Ok(ctx.caller.clone()),
         Some(caller) if ctx.caller.uid == 0 => Ok(Caller {
             session: ctx.caller.session,
+            scope: ctx.caller.scope.clone(),
             ..caller.clone()
         }),
         Some(caller) => {

@@ -5,7 +5,7 @@ use cairn_protocol::messages::common::{Attributes, Caller};
 use cairn_protocol::messages::query::Access;
 
 use crate::namespace::error::OpError;
-use crate::namespace::{delegation, fence, inode, path, permission};
+use crate::namespace::{delegation, fence, path, permission, scope};
 use crate::store::Read;
 
 const MASK_MAX: u32 = permission::READ | permission::WRITE | permission::EXECUTE;
@@ -20,7 +20,11 @@ pub(super) fn query(
         let message = format!("access mask {}, at most {MASK_MAX} is allowed", query.mask);
         return Err(OpError::new(ErrorCode::InvalidArgument, message));
     }
-    let node = path::resolve(read, caller, &query.location, true)?;
+    let (node, position) = path::resolve_visible(read, caller, &query.location, true)?;
+    if query.mask & permission::WRITE != 0 && (scope::is_read_only(caller) || !position.is_inside())
+    {
+        return Err(scope::refusal(caller, &query.location));
+    }
     if !permission::allows(caller, &node.inode, query.mask) {
         return Err(path::failure(ErrorCode::PermissionDenied, &query.location));
     }
@@ -30,5 +34,5 @@ pub(super) fn query(
         return Err(fence::refusal(&fence));
     }
     delegation::check(read, caller, &node)?;
-    Ok(inode::attributes(node.id, &node.inode))
+    Ok(position.attributes(node.id, &node.inode))
 }

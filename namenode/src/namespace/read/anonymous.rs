@@ -74,7 +74,7 @@ struct PublicView<'a, R> {
 
 impl<'a, R: Read> PublicView<'a, R> {
     fn new(state: &'a R, bucket: &Location) -> Result<Self, OpError> {
-        let mut directory = object::bucket(state, &Caller::default(), bucket)?;
+        let (mut directory, _) = object::bucket(state, &Caller::default(), bucket)?;
         directory.inode.mode |= READ | EXECUTE;
         directory.inode.acl.clear();
         Ok(Self {

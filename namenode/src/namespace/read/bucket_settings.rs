@@ -13,7 +13,7 @@ use crate::store::{self, Read};
 /// Leaves out a setting that was made for another name, directory or owner.
 pub fn bucket_settings(read: &impl Read, bucket: &Location) -> Result<BucketSettings, OpError> {
     let superuser = Caller::default();
-    let directory = object::bucket(read, &superuser, bucket)?;
+    let (directory, _) = object::bucket(read, &superuser, bucket)?;
     let identity = BucketIdentity {
         path: String::from_utf8_lossy(&bucket.path).into_owned(),
         entry: path::resolve(read, &superuser, bucket, false)?.id.0,

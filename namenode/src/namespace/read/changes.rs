@@ -11,6 +11,7 @@ use cairn_protocol::messages::feed;
 use super::paths::Paths;
 use crate::namespace::path::DEPTH_MAX;
 use crate::namespace::permission::{self, EXECUTE, READ};
+use crate::namespace::scope::{self, Locator, Position};
 use crate::store::{self, Change, ChangeSet, Read, StoreError, What};
 
 /// What somebody wants to hear of.
@@ -40,6 +41,8 @@ pub struct Onlooker<'a, R: Read> {
     listable: BTreeMap<InodeId, bool>,
     /// Directories that the caller may search, and all above them, or not.
     searchable: BTreeMap<InodeId, bool>,
+    /// Made when a caller with a scope first needs it.
+    locator: Option<Locator<'a, R>>,
     /// Directories inside of `interest.below`, or not.
     inside: BTreeMap<InodeId, bool>,
     /// Where directories were that may be gone by now.
@@ -59,6 +62,7 @@ impl<'a, R: Read> Onlooker<'a, R> {
             interest,
             listable: BTreeMap::new(),
             searchable: BTreeMap::new(),
+            locator: None,
             inside: BTreeMap::new(),
             former: BTreeMap::new(),
             leaving: BTreeMap::new(),
@@ -155,6 +159,10 @@ impl<'a, R: Read> Onlooker<'a, R> {
         if interest.inodes.contains(&change.inode) || interest.inodes.contains(&change.parent) {
             return Ok(true);
         }
+        // A cache needs the ids of its inodes wherever they have been moved, but a watcher does not.
+        if (interest.below.is_some() || interest.paths) && !self.is_in_scope(change)? {
+            return Ok(false);
+        }
         let Some(root) = interest.below else {
             return Ok(interest.inodes.is_empty());
         };
@@ -171,6 +179,34 @@ impl<'a, R: Read> Onlooker<'a, R> {
             change.parent
         };
         self.is_inside(root, from)
+    }
+
+    fn is_in_scope(&mut self, change: &Change) -> Result<bool, StoreError> {
+        if scope::of(self.caller).is_none() {
+            return Ok(true);
+        }
+        let locator = match &mut self.locator {
+            Some(locator) => locator,
+            none => none.insert(Locator::new(self.read, self.caller)?),
+        };
+        // The directory may have been removed since.
+        let mut directory = change.parent;
+        for _ in 0..self.former.len() {
+            match self.former.get(&directory) {
+                Some(&parent) if store::inode::get(self.read, directory)?.is_none() => {
+                    directory = parent;
+                }
+                _ => break,
+            }
+        }
+        Ok(match locator.position(directory)? {
+            Position::Inside => true,
+            _ if change.name.is_empty() => locator.position(change.inode)?.is_inside(),
+            above if directory == change.parent => {
+                (above.child(self.read, self.caller, &change.name, None)?).is_visible()
+            }
+            _ => false,
+        })
     }
 
     fn is_inside(&mut self, root: InodeId, from: InodeId) -> Result<bool, StoreError> {
@@ -218,7 +254,8 @@ impl<'a, R: Read> Onlooker<'a, R> {
             What::Unnamed => feed::ChangeKind::Unnamed,
             What::Gone => feed::ChangeKind::Gone,
         };
-        let secret = !change.name.is_empty() && !self.may_list(change.parent)?;
+        let secret = !change.name.is_empty()
+            && (!self.may_list(change.parent)? || !self.is_in_scope(change)?);
         Ok(feed::Change {
             inode: change.inode.0,
             inode_kind: change.kind,

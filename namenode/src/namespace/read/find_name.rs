@@ -9,7 +9,7 @@ use cairn_protocol::snapshot::{DIRECTORY_NAME, DIRECTORY_SLOT, live_inode, slot}
 use super::names::{self, Scanned};
 use crate::namespace::error::OpError;
 use crate::namespace::permission::{EXECUTE, READ};
-use crate::namespace::{check_reach, delegation, inode, links, path};
+use crate::namespace::{check_reach, delegation, inode, links, path, scope};
 use crate::store::{self, Read, SnapshotReader};
 
 const PAGE_ENTRIES: usize = 8192;
@@ -37,7 +37,14 @@ pub fn find_name(
     if home != InodeId::ROOT {
         check_reach(read, caller, &[home.0])?;
     }
-    let directory = path::resolve(view, caller, &Location::inode(home), false)?;
+    let (directory, position) = path::resolve_visible(view, caller, &Location::inode(home), false)?;
+    if let Some(entries) = position.way_down(view, caller, home)? {
+        let found = entries.into_iter().find(|it| it.1.inode == id.0);
+        return Ok(FindNameReply {
+            directory: Some(home.0),
+            name: found.ok_or_else(|| scope::refusal(caller, &location))?.0,
+        });
+    }
     let access = if is_gateway { EXECUTE } else { READ | EXECUTE };
     inode::check_access(caller, &location, &directory.inode, access)?;
     delegation::check(view, caller, &directory)?;

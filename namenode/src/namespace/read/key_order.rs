@@ -11,6 +11,7 @@ use cairn_protocol::limits::NAME_BYTES_MAX;
 use cairn_protocol::messages::common::InodeKind;
 use cairn_protocol::snapshot::{DIRECTORY_SLOT, slot};
 
+use crate::namespace::scope::WayEntry;
 use crate::store::records::DirentRecord;
 use crate::store::{self, Read, StoreError};
 
@@ -90,6 +91,24 @@ impl KeyOrder {
             }
         }
         Ok(order)
+    }
+
+    /// The same among only these entries of the directory.
+    pub(super) fn among(directory: InodeId, entries: &[WayEntry], start: &[u8]) -> Self {
+        let children = entries
+            .iter()
+            .map(|(name, dirent)| Child::new(name, *dirent));
+        let is_ahead =
+            |it: &Child| *it.key >= *start || (it.is_directory() && start.starts_with(&it.key));
+        let mut deferred = Vec::from_iter(children.filter(is_ahead));
+        deferred.sort_by(|a, b| b.key.cmp(&a.key));
+        Self {
+            directory,
+            ahead: VecDeque::new(),
+            read_after: None,
+            batch: BATCH_MIN,
+            deferred,
+        }
     }
 
     pub(super) fn next(&mut self, read: &impl Read) -> Result<Option<Child>, StoreError> {

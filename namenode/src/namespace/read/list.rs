@@ -11,8 +11,9 @@ use prost::Message;
 use crate::namespace::error::OpError;
 use crate::namespace::path::{self, Node};
 use crate::namespace::permission::{self, EXECUTE, READ};
+use crate::namespace::scope::Position;
 use crate::namespace::{delegation, inode};
-use crate::store::records::InodeRecord;
+use crate::store::records::{DirentRecord, InodeRecord};
 use crate::store::{self, Read, StoreError};
 
 const LIMIT_DEFAULT: usize = 1_000;
@@ -26,7 +27,7 @@ pub(super) fn query(
     caller: &Caller,
     query: &List,
 ) -> Result<MarkedListing, OpError> {
-    let node = path::resolve(read, caller, &query.location, true)?;
+    let (node, position) = path::resolve_visible(read, caller, &query.location, true)?;
     if !inode::is_directory(&node.inode) {
         let listing = list_itself(query, &node);
         let has_xattrs = vec![is_marked(&node.inode); listing.entries.len()];
@@ -45,7 +46,7 @@ pub(super) fn query(
         limit => limit.min(LIMIT_MAX),
     };
     let mut listing = Listing::default();
-    store::dirent::scan(read, node.id, &query.start_after, &mut |name, dirent| {
+    let mut add = |name: &[u8], dirent: DirentRecord| {
         if listing.entries.len() == limit {
             listing.more = true;
             return Ok(false);
@@ -59,9 +60,17 @@ pub(super) fn query(
         };
         listing.entries.push(entry);
         Ok(true)
-    })?;
+    };
+    match position.way_down(read, caller, node.id)? {
+        None => store::dirent::scan(read, node.id, &query.start_after, &mut add)?,
+        Some(entries) => {
+            for (name, dirent) in entries.iter().filter(|it| it.0 > query.start_after) {
+                add(name, *dirent)?;
+            }
+        }
+    }
     let mut has_xattrs = match with_attributes {
-        true => add_attributes(read, &mut listing)?,
+        true => add_attributes(read, caller, &position, &mut listing)?,
         false => vec![true; listing.entries.len()],
     };
     cut_to_fit(&mut listing);
@@ -108,14 +117,20 @@ fn list_itself(query: &List, node: &Node) -> Listing {
 }
 
 /// Returns whether each entry [is marked](is_marked).
-fn add_attributes(read: &impl Read, listing: &mut Listing) -> Result<Vec<bool>, StoreError> {
+fn add_attributes(
+    read: &impl Read,
+    caller: &Caller,
+    directory: &Position,
+    listing: &mut Listing,
+) -> Result<Vec<bool>, StoreError> {
     let mut has_xattrs = Vec::with_capacity(listing.entries.len());
     for entry in &mut listing.entries {
         let id = InodeId(entry.inode);
         let record = store::inode::get(read, id)?.ok_or_else(|| {
             StoreError::Inconsistent(format!("an entry names inode {id}, which is gone"))
         })?;
-        entry.attributes = Some(inode::attributes(id, &record));
+        let position = directory.child(read, caller, &entry.name, None)?;
+        entry.attributes = Some(position.attributes(id, &record));
         entry.covered = delegation::is_covered(&record);
         has_xattrs.push(is_marked(&record));
     }

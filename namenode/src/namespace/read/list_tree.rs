@@ -18,6 +18,7 @@ use crate::namespace::error::OpError;
 use crate::namespace::object::{self, KeyWalk};
 use crate::namespace::path::{self, Node};
 use crate::namespace::permission::{self, EXECUTE, READ};
+use crate::namespace::scope::{self, Position};
 use crate::namespace::{delegation, inode};
 use crate::store::Read;
 
@@ -45,10 +46,10 @@ pub(super) fn query(
         examined: 0,
         bytes: 0,
     };
-    let Some((top_key, top)) = scan.top()? else {
+    let Some((top_key, top, position)) = scan.top()? else {
         return Ok(scan.listing);
     };
-    if !top_key.is_empty() && top_key == query.prefix {
+    if !top_key.is_empty() && top_key == query.prefix && position.is_inside() {
         scan.add_object(top_key, &top);
     }
     let after = match scan.common_prefix(&query.after) {
@@ -58,7 +59,7 @@ pub(super) fn query(
     let start = after.max(query.cursor.clone());
     let mut start = Some(start.max(query.prefix.clone().into_bytes()));
     while let Some(from) = start.filter(|from| from.starts_with(query.prefix.as_bytes())) {
-        start = scan.walk(top_key, &top, &from)?;
+        start = scan.walk(top_key, (&top, &position), &from)?;
     }
     Ok(scan.listing)
 }
@@ -78,34 +79,53 @@ struct Scan<'a, R> {
 
 impl<'a, R: Read> Scan<'a, R> {
     /// The deepest directory that the prefix names, with its key.
-    fn top(&self) -> Result<Option<(&'a str, Node)>, OpError> {
+    fn top(&self) -> Result<Option<(&'a str, Node, Position)>, OpError> {
         let query = self.query;
-        let bucket = object::bucket(self.read, self.caller, &query.bucket)?;
+        let (bucket, position) = object::bucket(self.read, self.caller, &query.bucket)?;
         let Some(slash) = query.prefix.rfind('/') else {
-            return Ok(Some(("", bucket)));
+            self.check_scope(&position, &query.prefix)?;
+            return Ok(Some(("", bucket, position)));
         };
-        let key = &query.prefix[..=slash];
+        let (key, rest) = query.prefix.split_at(slash + 1);
         if check_key(key).is_err() || key.split('/').next() == Some(query.hidden.as_str()) {
             return Ok(None);
         }
         let location = self.location(key);
-        let walk = KeyWalk::new(self.read, self.caller, &location)?;
-        Ok(walk.target().map(|node| (key, node.clone())))
+        let walk = KeyWalk::visible(self.read, self.caller, &location)?;
+        self.check_scope(&walk.position, rest)?;
+        Ok(walk
+            .target()
+            .map(|node| (key, node.clone(), walk.position.clone())))
+    }
+
+    /// Fails if no name with this beginning leads from the directory to the caller's scope.
+    fn check_scope(&self, directory: &Position, beginning: &str) -> Result<(), OpError> {
+        if let (Position::Above(path), Some(own)) = (directory, scope::of(self.caller))
+            && !own
+                .names_in(path)
+                .iter()
+                .any(|it| it.starts_with(beginning.as_bytes()))
+        {
+            let shown = self.location(&self.query.prefix).location();
+            return Err(scope::refusal(self.caller, &shown));
+        }
+        Ok(())
     }
 
     /// Walks from `start` on. Returns where to start again, if it has to skip a common prefix.
     fn walk(
         &mut self,
         top_key: &str,
-        top: &Node,
+        (top, top_position): (&Node, &Position),
         start: &[u8],
     ) -> Result<Option<Vec<u8>>, OpError> {
         if self.is_full() {
             self.listing.cursor = Some(start.to_vec());
             return Ok(None);
         }
-        let mut stack = vec![(top_key.to_owned(), self.enter(top_key, top, start)?)];
-        while let Some((directory, order)) = stack.last_mut() {
+        let order = self.enter(top_key, (top, top_position), start)?;
+        let mut stack = vec![(top_key.to_owned(), top_position.clone(), order)];
+        while let Some((directory, above, order)) = stack.last_mut() {
             let Some(child) = order.next(self.read)? else {
                 stack.pop();
                 continue;
@@ -116,7 +136,10 @@ impl<'a, R: Read> Scan<'a, R> {
             }
             // Entries on the way to `start` are free, so that every query makes progress.
             self.examined += usize::from(position.as_slice() > start);
-            if let Some(key) = self.key_of(directory, &child, &position) {
+            let in_scope = above.child(self.read, self.caller, child.name(), Some(child.dirent))?;
+            if !in_scope.is_visible() {
+                // It is the upload of a key outside the scope.
+            } else if let Some(key) = self.key_of(directory, &child, &position) {
                 if let Some(common) = self.common_prefix(key) {
                     self.add(common, None);
                     if !child.is_directory() || common != key {
@@ -125,9 +148,12 @@ impl<'a, R: Read> Scan<'a, R> {
                 } else {
                     let node = path::load(self.read, child.dirent)?;
                     delegation::check(self.read, self.caller, &node)?;
-                    self.add_object(key, &node);
+                    if in_scope.is_inside() {
+                        self.add_object(key, &node);
+                    }
                     if child.is_directory() && !self.is_full() {
-                        stack.push((key.to_owned(), self.enter(key, &node, start)?));
+                        let order = self.enter(key, (&node, &in_scope), start)?;
+                        stack.push((key.to_owned(), in_scope, order));
                     }
                 }
             } else if self.query.refuses_gaps && position.as_slice() > self.query.after.as_bytes() {
@@ -189,14 +215,24 @@ impl<'a, R: Read> Scan<'a, R> {
         Err(OpError::new(ErrorCode::InvalidArgument, message))
     }
 
-    fn enter(&self, key: &str, directory: &Node, start: &[u8]) -> Result<KeyOrder, OpError> {
+    fn enter(
+        &self,
+        key: &str,
+        (directory, position): (&Node, &Position),
+        start: &[u8],
+    ) -> Result<KeyOrder, OpError> {
         if !permission::allows(self.caller, &directory.inode, READ | EXECUTE) {
             let shown = self.location(key).location();
             return Err(path::failure(ErrorCode::PermissionDenied, &shown));
         }
         delegation::check(self.read, self.caller, directory)?;
         let start = start.strip_prefix(key.as_bytes()).unwrap_or_default();
-        Ok(KeyOrder::seek(self.read, directory.id, start)?)
+        Ok(
+            match position.way_down(self.read, self.caller, directory.id)? {
+                Some(entries) => KeyOrder::among(directory.id, &entries, start),
+                None => KeyOrder::seek(self.read, directory.id, start)?,
+            },
+        )
     }
 
     /// The key up to and including the first delimiter after the prefix.

@@ -54,7 +54,7 @@ pub(crate) fn is_any_below(
 /// Fails if a quota above, at or below `top` is exceeded. A round must end its overdraft.
 pub(crate) fn check_quotas(read: &impl Read, top: InodeId) -> Result<(), OpError> {
     let (mut ancestors, mut limited) = (Ancestors::default(), Vec::new());
-    store::quota::QUOTAS.scan(read, InodeId(0), &mut |id, _| {
+    quota::visit_limited(read, |quota::Limited { id, .. }| {
         for [inner, outer] in [[id, top], [top, id]] {
             limited.extend(
                 ancestors
@@ -64,7 +64,7 @@ pub(crate) fn check_quotas(read: &impl Read, top: InodeId) -> Result<(), OpError
                     .then_some(id),
             );
         }
-        Ok(true)
+        Ok(())
     })?;
     limited
         .into_iter()

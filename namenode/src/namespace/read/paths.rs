@@ -8,6 +8,7 @@ use cairn_protocol::messages::common::Caller;
 
 use super::names::NameSearch;
 use crate::namespace::permission::{self, EXECUTE, READ};
+use crate::namespace::scope;
 use crate::store::{self, Read, StoreError};
 
 /// Names that are looked at for all paths of one answer.
@@ -69,12 +70,14 @@ impl<'a, R: Read> Paths<'a, R> {
         name: &[u8],
     ) -> Result<Option<Vec<u8>>, StoreError> {
         let path = self.known_or_found(directory)?;
-        Ok(path.and_then(|path| joined(path, name)))
+        let path = path.and_then(|path| joined(path, name));
+        Ok(path.filter(|it| scope::shows(self.caller, it)))
     }
 
     /// A path of an inode.
     pub fn of(&mut self, inode: InodeId) -> Result<Option<Vec<u8>>, StoreError> {
         let path = self.known_or_found(inode)?;
+        let path = path.filter(|it| scope::shows(self.caller, it));
         Ok(path.map(|path| if path.is_empty() { b"/".to_vec() } else { path }))
     }
 

@@ -85,6 +85,7 @@ pub(super) fn list_snapshottable(
                 && let Some(record) = store::inode::get(read, id)?
                 && permission::owns(caller, &record)
                 && let Whereabouts::Path(mut path) = names.locate(read, id)?
+                && crate::namespace::scope::covers(caller, &path)
             {
                 if path.len() > PATH_BYTES_MAX {
                     path.clear();

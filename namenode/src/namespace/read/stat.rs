@@ -5,7 +5,7 @@ use cairn_protocol::messages::common::{Attributes, Caller};
 use cairn_protocol::messages::query::Stat;
 
 use crate::namespace::error::OpError;
-use crate::namespace::{delegation, inode, path};
+use crate::namespace::{delegation, path};
 use crate::store::Read;
 
 pub(super) fn query(
@@ -13,7 +13,7 @@ pub(super) fn query(
     caller: &Caller,
     query: &Stat,
 ) -> Result<Attributes, OpError> {
-    let node = path::resolve(read, caller, &query.location, query.follow)?;
+    let (node, position) = path::resolve_visible(read, caller, &query.location, query.follow)?;
     delegation::check(read, caller, &node)?;
-    Ok(inode::attributes(node.id, &node.inode))
+    Ok(position.attributes(node.id, &node.inode))
 }

@@ -18,10 +18,16 @@ pub(super) fn query(
     query: &StatObject,
 ) -> Result<ObjectStatus, OpError> {
     object::check_xattr_count(query.xattrs.len())?;
-    let walk = KeyWalk::new(read, caller, &query.object)?;
+    let walk = KeyWalk::visible(read, caller, &query.object)?;
     let Some(node) = walk.object() else {
         return Ok(ObjectStatus::default());
     };
+    if !walk.position.is_inside() {
+        return Ok(ObjectStatus {
+            attributes: Some(walk.position.attributes(node.id, &node.inode)),
+            ..ObjectStatus::default()
+        });
+    }
     if !permission::allows(caller, &node.inode, READ) {
         return Err(walk.failure(ErrorCode::PermissionDenied));
     }

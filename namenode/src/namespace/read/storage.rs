@@ -24,7 +24,7 @@ pub(crate) fn effective_policy(
     caller: &Caller,
     path: &[u8],
 ) -> Result<EffectivePolicy, OpError> {
-    let node = path::resolve(
+    let (node, _) = path::resolve_visible(
         &SnapshotReader::new(read),
         caller,
         &Location::path(path),

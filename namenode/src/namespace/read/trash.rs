@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::limits::HEADER_BYTES_MAX;
-use cairn_protocol::messages::common::{Attributes, Caller, InodeKind};
+use cairn_protocol::messages::common::{Attributes, Caller, InodeKind, Location};
 use cairn_protocol::messages::trash::{
     Fate, ListTrashRequest, TrashDetails, TrashEntry, TrashPage,
 };
@@ -22,7 +22,7 @@ use super::names::NameSearch;
 use crate::namespace::error::OpError;
 use crate::namespace::path::DEPTH_MAX;
 use crate::namespace::permission::{self, EXECUTE, READ};
-use crate::namespace::{inode, trash};
+use crate::namespace::{inode, scope, trash};
 use crate::store::records::InodeRecord;
 use crate::store::trash::TrashRecord;
 use crate::store::{self, Read, StoreError};
@@ -47,6 +47,10 @@ pub fn list_trash(
     if !request.path.starts_with(b"/") || wanted.contains(&b"..".as_slice()) {
         let message = "the trash is listed by an absolute path without `..`";
         return Err(OpError::new(ErrorCode::InvalidArgument, message));
+    }
+    let normal = Vec::from_iter(wanted.iter().flat_map(|name| [b"/", *name].concat()));
+    if !scope::shows(caller, &normal) {
+        return Err(scope::refusal(caller, &Location::path(normal)));
     }
     let cluster = read.cluster_record()?;
     // Nothing is swept while the cluster is halted, so the listing makes do with what there is.
@@ -195,6 +199,12 @@ impl<R: Read> PathFinder<'_, R> {
         {
             return Ok(None);
         }
+        if !scope::covers(
+            self.caller,
+            &[&directory.path[..], b"/", &record.name].concat(),
+        ) {
+            return Ok(None);
+        }
         let node = trash::restorable(self.read, record)?;
         let mut details = record.details.unwrap_or_default();
         let mut attributes = match &node {
@@ -294,9 +304,10 @@ impl<R: Read> PathFinder<'_, R> {
             0 => None,
             entry => store::trash::get(self.read, entry)?,
         };
-        let is_listed = entry
-            .as_ref()
-            .is_some_and(|it| trash::concerns(self.caller, it, record));
+        let is_listed = entry.as_ref().is_some_and(|it| {
+            trash::concerns(self.caller, it, record)
+                && scope::covers(self.caller, &[&parent.path[..], b"/", &it.name].concat())
+        });
         if is_below && !(parent.is_readable || is_listed || permission::owns(self.caller, record)) {
             return Ok(None);
         }

@@ -13,7 +13,11 @@ pub(super) fn get(
     caller: &Caller,
     query: &GetXattr,
 ) -> Result<XattrValue, OpError> {
-    let node = path::resolve(read, caller, &query.location, query.follow)?;
+    let (node, position) = path::resolve_visible(read, caller, &query.location, query.follow)?;
+    // A kernel reads the ACLs of the directories that it passes.
+    if xattr::acl(&node.inode, &query.name).is_none() {
+        position.require_inside(caller, &query.location)?;
+    }
     if object_state::is_named(caller, &query.name) {
         delegation::check(read, caller, &node)?;
         let value = object_state::get(read, &node)?;
@@ -36,10 +40,10 @@ pub(super) fn list(
     caller: &Caller,
     query: &ListXattrs,
 ) -> Result<XattrNames, OpError> {
-    let node = path::resolve(read, caller, &query.location, query.follow)?;
+    let (node, position) = path::resolve_visible(read, caller, &query.location, query.follow)?;
     delegation::check(read, caller, &node)?;
     let mut names: Vec<_> = xattr::acl_names(&node.inode).map(<[u8]>::to_vec).collect();
-    if node.inode.xattr_count > 0 {
+    if node.inode.xattr_count > 0 && position.is_inside() {
         store::xattr::scan(read, node.id, &mut |name, _| {
             if xattr::is_listed(caller, name) {
                 names.push(name.to_vec());

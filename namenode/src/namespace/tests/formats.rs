@@ -40,6 +40,7 @@ fn a_batch_with_a_clients_command_has_these_bytes() {
             umask: 0,
             token: Vec::new(),
             session: 0,
+            scope: None,
         },
         operation: OperationKind::Mkdir(mkdir).into(),
         placement: Some(Placement {

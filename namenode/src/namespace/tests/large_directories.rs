@@ -31,6 +31,7 @@ fn a_complete_search_and_the_list_of_quotas_find_names_behind_100_000_others() {
         location: Location::path("/limited"),
         names: Some(LimitChange { limit: Some(9) }),
         space: None,
+        ..SetQuota::default()
     });
     world.apply(&root, quota).unwrap();
     let moved = world.rename(&root, "/limited", "/large/zz", RenameMode::Replace);

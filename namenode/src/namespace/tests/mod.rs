@@ -43,6 +43,7 @@ mod replication;
 mod retry;
 mod rewrite;
 mod room;
+mod scopes;
 mod sessions;
 mod small_files;
 mod snapshots;

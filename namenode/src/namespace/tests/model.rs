@@ -104,6 +104,7 @@ pub(super) fn caller() -> impl Strategy<Value = Caller> {
             umask: 0,
             token: Vec::new(),
             session: 0,
+            scope: None,
         },
     ])
 }

@@ -110,6 +110,7 @@ pub(super) fn set_quota(path: &str, names: Option<u64>, space: Option<u64>) -> O
         location: Location::path(path),
         names: Some(LimitChange { limit: names }),
         space: Some(LimitChange { limit: space }),
+        ..SetQuota::default()
     })
 }
 

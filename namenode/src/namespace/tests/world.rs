@@ -50,6 +50,7 @@ pub(super) fn user(uid: u32) -> Caller {
         umask: 0,
         token: Vec::new(),
         session: 0,
+        scope: None,
     }
 }
 

@@ -76,9 +76,16 @@ impl NamenodeService {
         };
         // A certificate stays valid after its machine has joined again with fewer roles.
         self.group.linearize().await?;
+        let recorded = self.machine(machine)?.map(|it| it.description);
         let is_superuser = peer.proof.certifies(Role::Superuser)
-            && (self.machine(machine)?)
-                .is_none_or(|it| Roles::from_bits(it.description.roles).contains(Role::Superuser));
+            && (recorded.as_ref())
+                .is_none_or(|it| Roles::from_bits(it.roles).contains(Role::Superuser));
+        let scope = recorded.and_then(|it| it.scope);
+        if scope.is_none() && peer.proof.certifies(Role::Scoped) {
+            let message =
+                "the cluster does not know this machine's scope: run `sudo dfs join` again";
+            return Err(RpcError::new(ErrorCode::Unauthenticated, message));
+        }
         let LocalUser { name, ids } = match is_superuser {
             true => user,
             false => without_root(user),
@@ -87,6 +94,7 @@ impl NamenodeService {
             uid: ids.uid,
             gid: ids.gid,
             groups: ids.groups,
+            scope,
             ..Caller::default()
         };
         check_caller(&bearer)?;
@@ -98,6 +106,8 @@ impl NamenodeService {
         let (store, uid) = (self.group.state().store(), bearer.uid);
         let search = move || find(&store.snapshot(), (machine, uid), extends, now_ms);
         let found = cairn_daemon::blocking(search).await.map_err(internal)?;
+        // A token keeps its scope, because its handles stay valid.
+        let found = found.filter(|(_, it)| it.bearer.scope == bearer.scope);
         let lifetime_ms = self.logins.lifetime_ms.min(authority.lifetime_ms);
         let command = match found {
             Some((id, it))

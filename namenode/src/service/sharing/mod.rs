@@ -261,7 +261,7 @@ impl NamenodeService {
         let (snapshot, mut shareable) = (store.snapshot(), Vec::new());
         for &id in directories {
             if let Some(record) = inode::get(&snapshot, InodeId(id)).map_err(internal)?
-                && is_shareable(&snapshot, caller, &record).map_err(internal)?
+                && is_shareable(&snapshot, caller, InodeId(id), &record).map_err(internal)?
             {
                 shareable.push(id);
             }

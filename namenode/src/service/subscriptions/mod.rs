@@ -202,7 +202,10 @@ impl NamenodeService {
         let snapshot = store.snapshot();
         namespace::check_reach(&snapshot, caller, &handles.unproved(&stat, &[])).ok()?;
         match namespace::query(&snapshot, caller, &stat) {
-            Ok(QueryResult::Attributes(attributes)) => Some(attributes),
+            Ok(QueryResult::Attributes(attributes)) => Some(Attributes {
+                handle: bytes::Bytes::new(),
+                ..attributes
+            }),
             _ => None,
         }
     }

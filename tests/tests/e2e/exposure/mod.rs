@@ -6,22 +6,23 @@ use crate::mounted::can_mount;
 use crate::program::binary;
 use crate::tools::{Tools, python_variables, repository};
 
-fn run(case: &str) {
+/// Runs a case of `MODULE/cases.py` as root, with the default ports and a mount table of its own.
+pub(crate) fn run(module: &str, case: &str) {
     let can_run = rustix::process::geteuid().is_root() && can_mount();
     let Some(tools) = Tools::with(&["python"]).filter(|_| can_run) else {
         return;
     };
     let work = tempfile::tempdir().expect("a directory");
-    // Each case has the default ports and a mount table of its own.
     let status = Command::new("unshare")
         .args(["--mount", "--net"])
         .arg(tools.path("python"))
-        .arg(repository("tests/tests/e2e/exposure/cases.py"))
+        .arg(repository(&format!("tests/tests/e2e/{module}/cases.py")))
         .arg(case)
         .current_dir(work.path())
         .env_clear()
         .env("PATH", "/usr/bin:/bin:/usr/sbin:/sbin")
         .envs(python_variables())
+        .envs(std::env::vars().filter(|(name, _)| name == "NEW_SEED"))
         .env("HOME", work.path())
         .env("DFS", binary())
         .status();
@@ -32,7 +33,7 @@ macro_rules! cases {
     ($($name:ident)*) => {$(
         #[test]
         fn $name() {
-            run(stringify!($name));
+            run("exposure", stringify!($name));
         }
     )*};
 }

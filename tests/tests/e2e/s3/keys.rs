@@ -43,6 +43,7 @@ async fn only_the_role_s3_fetches_a_secret_and_gets_no_lasting_token() {
         lifetime: hour,
         renewable: hour,
         acts_for_others: false,
+        name: String::new(),
     };
     let operator = connect(&cluster, "operator").await;
     let issued = operator.issue_s3_key(wish.clone()).await.unwrap();
