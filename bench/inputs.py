@@ -17,14 +17,18 @@ def build(directory: Path, sizes: Sizes) -> None:
     """Fills `directory`, which scripts know as $INPUTS."""
     directory.mkdir()
     run(["mount", "-t", "tmpfs", "inputs", directory])
-    compiler = ["cc", "-O2", "-Wall", "-Wextra", "-Werror", "-pthread"]
-    run([*compiler, "-o", directory / "fsops", BENCH / "load/fsops.c"])
+    compile_fsops(directory)
     _stream(directory / "stream", sizes.stream_mib)
     _tree(directory / "batch-tree", sizes.batch_tree_files)
     _dataset(directory, sizes.dataset_files)
     _tree(directory / "tree", sizes.tree_files)
     run(["tar", "cf", directory / "tree.tar", "-C", directory, "tree"])
     _repository(directory / "tree.git", directory / "tree")
+
+
+def compile_fsops(directory: Path) -> None:
+    compiler = ["cc", "-O2", "-Wall", "-Wextra", "-Werror", "-pthread"]
+    run([*compiler, "-o", directory / "fsops", BENCH / "load/fsops.c"])
 
 
 def _stream(path: Path, mib: int) -> None:

@@ -60,6 +60,11 @@ SUITES = {
         Number("--files", 1_000_000, "files in the namespace", variable="FILES"),
         Number("--mib", 2048, "size of the stream", variable="MIB"),
     ],
+    "scopes": [
+        Number("--files", 10_000, "small files"),
+        Number("--directories", 100_000, "directories that get a quota"),
+        Number("--rounds", 5, _ROUNDS.meaning),
+    ],
     "snapshots": [
         Number("--files", 1_000_000, "files in the large tree"),
         Number("--operations", 100_000, "operations for each rate"),

@@ -267,6 +267,7 @@ fn superuser() -> Caller {
         umask: 0,
         session: 0,
         token: Vec::new(),
+        ..Caller::default()
     }
 }
 
