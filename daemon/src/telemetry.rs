@@ -148,6 +148,13 @@ impl Metrics {
         text::encode(&mut rendered, &registry).expect("writing to a string cannot fail");
         rendered
     }
+
+    /// The same without the samples that name a path, for a reader who may not know it.
+    pub fn render_without_paths(&self) -> String {
+        let text = self.render();
+        let lines = text.split_inclusive('\n');
+        lines.filter(|it| !it.contains("{path=")).collect()
+    }
 }
 
 fn seconds_histogram() -> Histogram {

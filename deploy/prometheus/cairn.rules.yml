@@ -265,6 +265,13 @@ groups:
         annotations:
           summary: "{{ $labels.path }} has used 90 % of a quota"
           description: "Writes there fail at the limit. Delete files or raise it: see docs/guide/quotas.md."
+      - alert: CairnQuotasUnreadable
+        expr: max(dfs_quota_readable) == 0
+        for: 1h
+        labels: {severity: warn}
+        annotations:
+          summary: "Prometheus cannot read the quotas"
+          description: "Its token has expired or is not the superuser's. Issue another: see docs/guide/quotas.md."
       - alert: CairnBackupJobOverdue
         expr: time() - max by (name) (dfs_namenode_cluster_backup_job_timestamp_seconds) > 2 * 86400
         for: 15m

@@ -115,4 +115,8 @@ impl Metrics {
     pub(crate) fn render(&self) -> String {
         self.registry.render()
     }
+
+    pub(crate) fn render_without_paths(&self) -> String {
+        self.registry.render_without_paths()
+    }
 }

@@ -12,7 +12,7 @@ use crate::observer::Observer;
 use crate::overlap;
 use crate::paths::{base_name, parent};
 use crate::report::Report;
-use crate::tree::{Cursor, Listing, existing};
+use crate::tree::{Cursor, Listing, check_whole, existing};
 
 /// Fails if the run cannot begin. Later failures go to the observer and to [`Report::finish`].
 pub async fn sync(
@@ -41,6 +41,7 @@ pub async fn sync(
 /// Checks the pair, and creates the target unless this is a dry run.
 async fn open(source: &Endpoint, target: &Endpoint, options: &Options) -> Result<Roots> {
     let is_tree = source.fail(existing(source.is_directory()))?;
+    source.fail(source.top.iter().try_for_each(check_whole))?;
     match target.is_directory() {
         Some(true) if !is_tree => bail!(
             "{} is a directory, but the source is not: add the name of the copy",

@@ -463,3 +463,12 @@ pub(crate) fn refusal(error: &anyhow::Error) -> Option<String> {
         _ => None,
     }
 }
+
+/// Fails for a directory of which a token's scope hides a part. Its copy would seem complete.
+pub(crate) fn check_whole(top: &Attributes) -> Result<()> {
+    anyhow::ensure!(
+        !top.is_above_scope,
+        "the token's scope covers only a part of this directory: name a path that `dfs whoami` shows"
+    );
+    Ok(())
+}

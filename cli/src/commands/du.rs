@@ -143,6 +143,12 @@ impl Du {
             let Some(attributes) = session.check(found) else {
                 continue;
             };
+            if attributes.is_above_scope {
+                // The cluster refuses this with the cause.
+                let usage = session.fs.usage(&path, false).await;
+                session.check(usage);
+                continue;
+            }
             let mut walk = Walk::from(&session.fs, &path, attributes);
             // One sum per directory that the walk is in.
             let mut sums: Vec<Sum> = Vec::new();

@@ -547,6 +547,7 @@ impl NewInode<'_> {
             parent: if directory { above.inode } else { 0 },
             has_acl: false,
             handle: bytes::Bytes::new(),
+            is_above_scope: false,
         }
     }
 

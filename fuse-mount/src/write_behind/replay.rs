@@ -181,7 +181,9 @@ async fn advance(
                 Err(error)
                     if matches!(
                         error.code(),
-                        ErrorCode::QuotaExceeded | ErrorCode::Unauthenticated
+                        ErrorCode::QuotaExceeded
+                            | ErrorCode::Unauthenticated
+                            | ErrorCode::PermissionDenied
                     ) =>
                 {
                     return Err(error.into());

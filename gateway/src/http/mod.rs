@@ -16,6 +16,7 @@ use axum::http::{StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Router, middleware};
+use cairn_client::DirectoryUsage;
 use cairn_daemon::telemetry::METRICS_CONTENT_TYPE;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::trace;
@@ -118,42 +119,36 @@ async fn nowhere(uri: Uri) -> (StatusCode, String) {
     (StatusCode::NOT_FOUND, text)
 }
 
-async fn metrics(
-    State(shared): State<Arc<Monitor>>,
-    request: Request,
-) -> Result<Response, Problem> {
-    let mut text = shared.metrics().render();
-    if !shared.may_claim(0) {
-        let lines = text.split_inclusive('\n');
-        text = lines.filter(|it| !it.contains("{path=")).collect();
+async fn metrics(State(shared): State<Arc<Monitor>>, request: Request) -> Response {
+    let mut text = match shared.may_claim(0) {
+        true => shared.metrics().render(),
+        false => shared.metrics().render_without_paths(),
+    };
+    // The other metrics matter most while the cluster does not answer, or the token has expired.
+    let request = request.into_parts().0;
+    let gauges = match timeout(QUOTAS_WITHIN, fullest_quotas(&shared, &request)).await {
+        Ok(Ok(found)) => found.map(|it| quotas::render(Some(&it))),
+        Ok(Err(_)) | Err(_) => Some(quotas::render(None)),
+    };
+    if let Some(gauges) = gauges {
+        text = text.trim_end_matches("# EOF\n").to_owned() + &gauges;
     }
-    // The other metrics matter most while the cluster does not answer.
-    match timeout(
-        QUOTAS_WITHIN,
-        quota_gauges(&shared, &request.into_parts().0),
-    )
-    .await
-    {
-        Ok(Ok(Some(gauges))) => text = text.trim_end_matches("# EOF\n").to_owned() + &gauges,
-        Ok(Err(refusal)) if refusal.is_unauthenticated() => return Err(refusal.into()),
-        Ok(Ok(None) | Err(_)) | Err(_) => {}
-    }
-    Ok(([(header::CONTENT_TYPE, METRICS_CONTENT_TYPE)], text).into_response())
+    ([(header::CONTENT_TYPE, METRICS_CONTENT_TYPE)], text).into_response()
 }
 
-/// `None` unless the request is the superuser's.
-async fn quota_gauges(monitor: &Monitor, request: &Parts) -> Result<Option<String>, Rejection> {
+/// `None` if the request has no credentials. Fails unless they are the superuser's.
+async fn fullest_quotas(
+    monitor: &Monitor,
+    request: &Parts,
+) -> Result<Option<Vec<DirectoryUsage>>, Rejection> {
     let params = Params::parse(request.uri.query().unwrap_or_default()).unwrap_or_default();
     let has_token = monitor.wants_tokens() && auth::has_token(&request.headers, &params);
     if !has_token && !params.has("user.name") {
         return Ok(None);
     }
     let who = auth::authenticate(monitor, request, &params).await?;
-    if !who.caller.sees_all_paths() {
-        return Ok(None);
-    }
     let fs = monitor.fs().await?.on_behalf_of(who.caller);
-    Ok(Some(quotas::render(&fs.fullest_quotas().await?)))
+    Ok(Some(fs.fullest_quotas().await?))
 }
 
 async fn ready(State(shared): State<Arc<Monitor>>) -> Response {

@@ -3,9 +3,15 @@
 use cairn_client::DirectoryUsage;
 use cairn_daemon::telemetry::Metrics as Registry;
 
-/// In the OpenMetrics text format, with its last line.
-pub(crate) fn render(directories: &[DirectoryUsage]) -> String {
+/// In the OpenMetrics text format, with its last line. `None` says that the quotas could not be read.
+pub(crate) fn render(directories: Option<&[DirectoryUsage]>) -> String {
     let registry = Registry::new("quota");
+    let readable = registry.gauge(
+        "readable",
+        "",
+        "0 if the scrape's token was refused or the cluster did not answer",
+    );
+    readable.set(directories.is_some().into());
     let space = [
         registry.gauges(
             "space_used",
@@ -22,7 +28,7 @@ pub(crate) fn render(directories: &[DirectoryUsage]) -> String {
         ),
         registry.gauges("names_limit", "", "The name quota, by path"),
     ];
-    for it in directories {
+    for it in directories.unwrap_or_default() {
         let label = [("path", escaped(&it.path))];
         for (gauges, used, limit) in [
             (&space, it.totals.used_space(), it.quota.space),

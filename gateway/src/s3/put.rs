@@ -6,7 +6,7 @@ use cairn_protocol::messages::object::{ObjectLocation, ObjectXattr, Publication}
 use cairn_protocol::messages::operation::OperationKind;
 use prost::Message;
 use s3s::dto::{PutObjectInput, PutObjectOutput};
-use s3s::{S3Error, S3Response, S3Result, s3_error};
+use s3s::{S3Error, S3ErrorCode, S3Response, S3Result, s3_error};
 
 use super::body::Payload;
 use super::call::{Call, or_slow_down};
@@ -60,7 +60,18 @@ pub(super) async fn put_object(
         is_private: acl::asks_for_private(call),
         ..draft
     };
-    draft.publish(call, &at, &conditions).await?;
+    match draft.publish(call, &at, &conditions).await {
+        // Arrow and Hadoop put each directory above a file first. A scoped key may make those that
+        // lead to its paths, and needs no permission for one that exists.
+        Err(error)
+            if *error.code() == S3ErrorCode::AccessDenied
+                && is_plain_directory(call, &at, &conditions) =>
+        {
+            let path = format!("{}/{}", call.bucket_path(&input.bucket), at.key);
+            call.fs.mkdir_all(path, 0o777).await.map_err(translate)?;
+        }
+        published => drop(published?),
+    }
     let mut response = S3Response::new(PutObjectOutput {
         e_tag: Some(draft.record.etag()),
         ..PutObjectOutput::default()
@@ -69,6 +80,17 @@ pub(super) async fn put_object(
         checksum.add_to(&mut response.headers);
     }
     Ok(response)
+}
+
+/// Whether a scoped key asks only that a directory exists.
+fn is_plain_directory(call: &Call, at: &ObjectLocation, conditions: &WriteConditions) -> bool {
+    let asks_more = |name: &str| name.starts_with("x-amz-meta-") || name == "x-amz-tagging";
+    call.caller.scope.is_some()
+        && at.key.ends_with('/')
+        && !conditions.if_absent
+        && conditions.if_match.is_none()
+        && !acl::asks_for_private(call)
+        && !call.headers.keys().any(|it| asks_more(it.as_str()))
 }
 
 pub(super) fn check_content_fits(at: &ObjectLocation, size: u64) -> S3Result<()> {

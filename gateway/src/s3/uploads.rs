@@ -129,16 +129,20 @@ impl Upload {
             .map(|_| checksum_type(self.plan.is_composite))
     }
 
-    /// Ends the upload. The first operation changes nothing, and fails if an abort or another
-    /// completion came first. The delete frees the quota of the parts.
     pub(super) fn ending(&self, call: &Call, bucket: &str) -> Vec<OperationKind> {
-        let key = format!("{UPLOADS}/{}/", self.id);
-        let check = OperationKind::SetAttributes(SetAttributes {
-            location: call.locate_unchecked(bucket, key.clone()).location(),
-            ..SetAttributes::default()
-        });
-        vec![check, delete(call, bucket, key)]
+        ending(call, bucket, &self.id)
     }
+}
+
+/// Ends an upload. The first operation changes nothing, and fails if an abort or a completion came
+/// first. The delete frees the quota of the parts.
+fn ending(call: &Call, bucket: &str, name: &str) -> Vec<OperationKind> {
+    let key = format!("{UPLOADS}/{name}/");
+    let check = OperationKind::SetAttributes(SetAttributes {
+        location: call.locate_unchecked(bucket, key.clone()).location(),
+        ..SetAttributes::default()
+    });
+    vec![check, delete(call, bucket, key)]
 }
 
 fn delete(call: &Call, bucket: &str, key: String) -> OperationKind {
@@ -200,8 +204,8 @@ async fn own_names(call: &Call, bucket: &str, limit: u32) -> S3Result<Vec<String
 
 /// Removes a directory of `.s3-uploads`, and `.s3-uploads` itself if that leaves it empty.
 async fn remove(call: &Call, bucket: &str, name: &str) -> S3Result<()> {
-    let path = format!("{}/{UPLOADS}/{name}", call.bucket_path(bucket));
-    let removed = call.fs.skipping_trash().remove_tree(path).await;
+    let fs = call.fs.skipping_trash();
+    let removed = fs.transaction(Vec::new(), ending(call, bucket, name)).await;
     removed.map_err(|error| match error.code() {
         ErrorCode::NotFound => no_such_upload(),
         _ => translate(error),

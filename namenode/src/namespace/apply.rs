@@ -167,7 +167,7 @@ fn apply_operation(
             proved.take.retain(|id| !command.unproved.contains(id));
             ops::apply(txn, &OperationKind::Share(proved), None, ctx)?
         }
-        (Err(error), _) => return Err(error),
+        (Err(error), _) => return journal::check_replayer(txn, ctx).and(Err(error)),
     };
     if !matches!(kind, OperationKind::NoteReads(_)) {
         fence::check_changes(txn, kind, ctx)?;

@@ -275,6 +275,7 @@ pub(super) fn attributes(id: InodeId, inode: &InodeRecord) -> Attributes {
         lease: inode.lease,
         block_size: inode.block_size,
         snapshottable: inode.snapshottable,
+        is_above_scope: false,
     }
 }
 

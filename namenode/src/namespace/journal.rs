@@ -112,17 +112,7 @@ pub(super) fn begin_replay(
         let message = format!("session {} ended more than 30 days ago", ctx.session);
         return Err(OpError::new(ErrorCode::InvalidArgument, message));
     };
-    let is_permitted = session.owner == sender.owner
-        || (ctx.stamp.level >= level::V0_6
-            && super::session_owner::may_adopt(&sender.owner, &session.owner));
-    if !is_permitted {
-        // Not a conflict: the journal must stay for the right credentials.
-        let message = format!(
-            "session {} was opened by another user, or with another kind of credentials",
-            ctx.session
-        );
-        return Err(OpError::new(ErrorCode::Unauthenticated, message));
-    }
+    check_owner(ctx, sender, &session)?;
     let is_complete = ctx
         .journal
         .iter()
@@ -136,6 +126,45 @@ pub(super) fn begin_replay(
         session.is_retired = true;
     }
     Ok(session)
+}
+
+fn check_owner(
+    ctx: &Context,
+    sender: &SessionRecord,
+    session: &SessionRecord,
+) -> Result<(), OpError> {
+    let is_permitted = session.owner == sender.owner
+        || (ctx.stamp.level >= level::V0_6
+            && super::session_owner::may_adopt(&sender.owner, &session.owner));
+    if !is_permitted {
+        // Not a conflict: the journal must stay for the right credentials.
+        let is_scoped = [&session.owner, &sender.owner]
+            .into_iter()
+            .any(|it| super::session_owner::has_scope(it));
+        let other = match is_scoped {
+            true => "another scope; its user can replay it with a token that has no scope",
+            false => "another kind of credentials",
+        };
+        let message = format!(
+            "session {} was opened by another user, or with {other}",
+            ctx.session
+        );
+        return Err(OpError::new(ErrorCode::Unauthenticated, message));
+    }
+    Ok(())
+}
+
+/// From level 17, fails for a replay with the wrong credentials. The client would take any other
+/// refusal for a conflict, and set the change aside.
+pub(super) fn check_replayer(txn: &Txn, ctx: &Context) -> Result<(), OpError> {
+    if ctx.stamp.level >= level::V0_6
+        && ctx.session != ctx.sender
+        && let Some(sender) = store::SESSIONS.get(txn, ctx.sender)?
+        && let Some(session) = find_session(txn, ctx.session)?
+    {
+        check_owner(ctx, &sender, &session)?;
+    }
+    Ok(())
 }
 
 fn may_be_copy(ctx: &Context) -> bool {

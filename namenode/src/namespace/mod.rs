@@ -104,6 +104,7 @@ pub use shared::{is_shareable, is_shared_by_others};
 pub(crate) use snapshot::history::owner_of_map;
 pub use snapshot::prune::plan as plan_prune;
 pub use trash::retention_ms as trash_retention_ms;
+pub(crate) use upload::begins_upload;
 
 #[cfg(test)]
 mod tests;

@@ -7,6 +7,7 @@
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::{Caller, InodeKind};
 use cairn_protocol::messages::mirror::MirrorState;
+use cairn_protocol::messages::object::UPLOADS;
 use cairn_protocol::messages::operation::{Operation, OperationKind, Rename, RenameMode};
 use cairn_protocol::messages::quota::{Allowance, NAME_QUOTA, Quota, SPACE_QUOTA, Totals};
 use cairn_protocol::{ErrorCode, level};
@@ -14,7 +15,7 @@ use cairn_protocol::{ErrorCode, level};
 use super::error::OpError;
 use super::pass::TreeChanges;
 use super::usage::{self, Ancestors, Deltas};
-use super::{path, tree};
+use super::{inode, path, tree, upload};
 use crate::store::quota::QuotaRecord;
 use crate::store::records::InodeRecord;
 use crate::store::{self, Read, StoreError, Txn};
@@ -125,8 +126,12 @@ fn of_parent(read: &impl Read, id: InodeId) -> Result<QuotaRecord, StoreError> {
     let Some(record) = store::inode::get(read, id)?.filter(|_| id != InodeId::ROOT) else {
         return Ok(QuotaRecord::default());
     };
-    let found = store::quota::QUOTAS.get(read, InodeId(record.parent))?;
-    Ok(found.unwrap_or_default())
+    let parent = InodeId(record.parent);
+    match store::quota::QUOTAS.get(read, parent)? {
+        // The uploads of all users must not share the quota of one.
+        Some(found) if !upload::holds_uploads(read, parent, id)? => Ok(found),
+        _ => Ok(QuotaRecord::default()),
+    }
 }
 
 /// A directory that has a limit.
@@ -156,6 +161,7 @@ pub(super) fn visit_limited(
             store::dirent::scan(read, id, b"", &mut |name, dirent| {
                 let (id, quota) = (InodeId(dirent.inode), record.quota.of_each_child());
                 if dirent.kind == InodeKind::Directory as i32
+                    && name != UPLOADS.as_bytes()
                     && store::quota::QUOTAS.get(read, id)?.is_none()
                 {
                     visit(Limited {
@@ -219,8 +225,20 @@ fn is_tight_after(read: &impl Read, directory: InodeId, added: Totals) -> Result
             .remaining()
             .saturating_sub(added.max(0).cast_unsigned())
     };
-    Ok(names.is_some_and(|it| left(it, added.names) < TIGHT_NAMES)
-        || space.is_some_and(|it| left(it, added.space) < TIGHT_BYTES))
+    // A new subdirectory would be delegated with this directory.
+    let own = store::quota::QUOTAS.get(read, directory)?;
+    let of_child = own.unwrap_or_default().quota.of_each_child();
+    let least = |own: Option<Allowance>, of_child: Option<u64>, added: i64| {
+        let of_child = of_child.map(|limit| Allowance { limit, used: 0 });
+        own.into_iter()
+            .chain(of_child)
+            .map(|it| left(it, added))
+            .min()
+    };
+    Ok(
+        least(names, of_child.names, added.names).is_some_and(|it| it < TIGHT_NAMES)
+            || least(space, of_child.space, added.space).is_some_and(|it| it < TIGHT_BYTES),
+    )
 }
 
 /// A directory that a rename brings below a quota which does not count it yet.
@@ -325,6 +343,61 @@ pub(super) fn check_unnamed(
                 check(txn, id, totals, &contents, enforcement)?;
             }
         }
+    }
+    Ok(())
+}
+
+/// The parts of an upload are charged to its bucket. Like a file without a name, it must still fit
+/// into the directory of its key whenever it grows.
+pub(super) fn check_uploads(txn: &Txn, deltas: &Deltas) -> Result<(), OpError> {
+    if txn.cluster().feature_level < level::V0_6 {
+        return Ok(());
+    }
+    for (&id, _) in deltas.iter().filter(|(_, delta)| delta.space > 0) {
+        let Some(destination) = upload::destination(txn, id)? else {
+            continue;
+        };
+        let parts = Totals {
+            space: store::usage::get(txn, id)?.space + store::usage::pending(txn, id)?.space,
+            ..Totals::default()
+        };
+        let charged = limited(txn, id)?;
+        for id in limited(txn, destination)?
+            .into_iter()
+            .filter(|it| !charged.contains(it))
+        {
+            let mut totals = store::usage::get(txn, id)?;
+            totals += parts;
+            check(txn, id, totals, &parts, Enforcement::Strict)?;
+        }
+    }
+    Ok(())
+}
+
+/// Fails if a directory has been moved to where the quota for each child is too small for it.
+pub(super) fn check_arrivals(
+    txn: &Txn,
+    changes: &TreeChanges,
+    enforcement: Enforcement,
+) -> Result<(), OpError> {
+    for change in &changes.inodes {
+        let (Some(old), Some(new)) = (change.old.as_deref(), change.new.as_deref()) else {
+            continue;
+        };
+        let has_arrived = new.nlink > 0 && (old.nlink == 0 || old.parent != new.parent);
+        if !inode::is_directory(new)
+            || !has_arrived
+            || enforcement.holds(txn, InodeId(new.parent))?
+        {
+            continue;
+        }
+        let (own, totals) = (of(txn, change.id, new)?, store::usage::get(txn, change.id)?);
+        let growth = Totals {
+            names: own.names.map_or(totals.names, |_| 0),
+            space: own.space.map_or(totals.space, |_| 0),
+            ..Totals::default()
+        };
+        check(txn, change.id, totals, &growth, enforcement)?;
     }
     Ok(())
 }

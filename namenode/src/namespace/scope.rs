@@ -171,7 +171,7 @@ impl Position {
     pub(super) fn attributes(&self, id: InodeId, record: &InodeRecord) -> Attributes {
         let mut attributes = inode::attributes(id, record);
         if !self.is_inside() {
-            attributes.handle = NO_HANDLE;
+            (attributes.handle, attributes.is_above_scope) = (NO_HANDLE, true);
         }
         attributes
     }
@@ -224,7 +224,7 @@ fn subdirectory(
 pub(super) struct Locator<'a, R> {
     read: &'a R,
     caller: &'a Caller,
-    /// The directories above the scope, and the inodes that are known to be inside it.
+    /// The directories above the scope, and the inodes that have been placed.
     known: BTreeMap<InodeId, Position>,
 }
 
@@ -273,11 +273,18 @@ impl<'a, R: Read> Locator<'a, R> {
                 Ok(known)
             }
             (Position::Above(bucket), [.., upload, uploads])
-                if subdirectory(self.read, id, UPLOADS.as_bytes())? == Some(*uploads) =>
+                if upload::holds_uploads(self.read, id, *uploads)? =>
             {
                 Position::of_upload(self.read, self.caller, bucket, *upload)
             }
-            _ => Ok(Position::Outside),
+            (Position::Above(_), [.., child]) if upload::holds_uploads(self.read, id, *child)? => {
+                Ok(Position::Outside)
+            }
+            _ => {
+                let outside = passed.into_iter().map(|it| (it, Position::Outside));
+                self.known.extend(outside);
+                Ok(Position::Outside)
+            }
         }
     }
 

@@ -20,6 +20,15 @@ pub(crate) fn of_user(user: &Caller) -> String {
     }
 }
 
+/// The uid in the owner of a proven user's session.
+pub(crate) fn uid_of(owner: &str) -> Option<u32> {
+    owner.strip_prefix("user ")?.split(' ').next()?.parse().ok()
+}
+
+pub(super) fn has_scope(owner: &str) -> bool {
+    owner.contains(SCOPE)
+}
+
 /// The owner of a session whose client has named this uid without proof.
 pub(crate) fn claimed(uid: u32) -> String {
     format!("{CLAIMED}{uid}")

@@ -3,16 +3,17 @@
 use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::limits::NAME_BYTES_MAX;
+use cairn_protocol::messages::common::InodeKind;
 use cairn_protocol::messages::object::{
     ObjectLocation, PutObject, UPLOAD_XATTR, UPLOADS, UploadTarget,
 };
+use cairn_protocol::messages::operation::{Operation, OperationKind};
 use prost::Message;
 
 use super::context::Context;
 use super::error::OpError;
 use super::object::KeyWalk;
 use super::path::{self, Node};
-use super::permission::STICKY;
 use super::{delegation, inode, tree};
 use crate::store::{self, Read, StoreError, Txn};
 
@@ -40,8 +41,53 @@ pub(super) fn begun_by(cmd: &PutObject) -> Option<(&str, ObjectLocation)> {
     (is_name && !name.is_empty()).then_some((name, target))
 }
 
+/// Whether an operation or one of its steps begins an upload. Only a gateway knows what is a bucket.
+pub(crate) fn begins_upload(operation: &Operation) -> bool {
+    match &operation.kind {
+        Some(OperationKind::PutObject(it)) => begun_by(it).is_some(),
+        Some(OperationKind::Transaction(it)) => it.operations.iter().any(begins_upload),
+        Some(OperationKind::WriteBehind(it)) => {
+            it.steps.iter().any(|it| begins_upload(&it.operation))
+        }
+        _ => false,
+    }
+}
+
+/// Whether this child of a directory holds its uploads.
+pub(super) fn holds_uploads(
+    read: &impl Read,
+    parent: InodeId,
+    id: InodeId,
+) -> Result<bool, StoreError> {
+    let found = store::dirent::get(read, parent, UPLOADS.as_bytes())?;
+    Ok(found.is_some_and(|it| it.inode == id.0))
+}
+
+/// The deepest existing directory above the key of an upload; `None` if `id` is no upload.
+pub(super) fn destination(read: &impl Read, id: InodeId) -> Result<Option<InodeId>, StoreError> {
+    let Some(upload) = store::inode::get(read, id)?.filter(|it| it.xattr_count > 0) else {
+        return Ok(None);
+    };
+    let parent = InodeId(upload.parent);
+    let (Some(key), Some(uploads)) = (key_of(read, id)?, store::inode::get(read, parent)?) else {
+        return Ok(None);
+    };
+    let mut directory = InodeId(uploads.parent);
+    if !holds_uploads(read, directory, parent)? {
+        return Ok(None);
+    }
+    for name in key.split('/') {
+        match store::dirent::get(read, directory, name.as_bytes())? {
+            Some(it) if it.kind == InodeKind::Directory as i32 => directory = InodeId(it.inode),
+            _ => break,
+        }
+    }
+    Ok(Some(directory))
+}
+
 /// Makes the private directory of an upload, for a caller who may write its key. The directory of
-/// all uploads belongs to the bucket's owner and inherits no ACL, so no user can block another.
+/// all uploads belongs to the bucket's owner and inherits no ACL. Other users change it only by
+/// beginning and ending their uploads.
 pub(super) fn begin(
     txn: &mut Txn,
     ctx: &Context,
@@ -55,7 +101,7 @@ pub(super) fn begin(
     let mut uploads = match store::dirent::get(txn, bucket.id, UPLOADS.as_bytes())? {
         Some(dirent) => path::load(txn, dirent)?,
         None => {
-            let mut made = make_directory(txn, ctx, &mut bucket, UPLOADS, STICKY | 0o777)?;
+            let mut made = make_directory(txn, ctx, &mut bucket, UPLOADS, 0o755)?;
             (made.inode.uid, made.inode.gid) = (bucket.inode.uid, bucket.inode.gid);
             made
         }
@@ -64,7 +110,6 @@ pub(super) fn begin(
         return Err(walk.failure(ErrorCode::NotADirectory));
     }
     delegation::check(txn, &ctx.caller, &uploads)?;
-    tree::check_may_add(&ctx.caller, &walk.shown, &uploads)?;
     if store::dirent::get(txn, uploads.id, name.as_bytes())?.is_some() {
         return Err(walk.failure(ErrorCode::AlreadyExists));
     }

@@ -184,6 +184,8 @@ pub(super) fn update(
     }
     quota::check_growth(txn, &growth, enforcement)?;
     quota::check_unnamed(txn, changes, enforcement)?;
+    quota::check_arrivals(txn, changes, enforcement)?;
+    quota::check_uploads(txn, &deltas)?;
     Ok(quota::delegation_to_recall(
         txn,
         &deltas,

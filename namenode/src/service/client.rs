@@ -286,9 +286,22 @@ impl NamenodeService {
         }
         self.check_writable(&operation)?;
         leases::check_request_key(&request.request_key, operation.kind.as_ref())?;
+        if principal.is_user()
+            && !caller.sees_all_paths()
+            && crate::namespace::begins_upload(&operation)
+        {
+            let message = "only an S3 gateway can begin a multipart upload";
+            return Err(RpcError::new(ErrorCode::NotPermitted, message));
+        }
         let mut request_key = request.request_key;
         if let (Some(scope), Some(kind)) = (&caller.scope, &operation.kind) {
-            crate::namespace::check_scope(scope, kind)?;
+            crate::namespace::check_scope(scope, kind).map_err(|refusal| {
+                match request.journal {
+                    // This is no conflict: the journal must stay for another token.
+                    Some(_) => RpcError::new(ErrorCode::Unauthenticated, refusal.message),
+                    None => refusal.into(),
+                }
+            })?;
             // Another token of the user may have left an outcome from outside the scope.
             if !request_key.is_empty() {
                 request_key = scope.digest(&request_key).to_vec();

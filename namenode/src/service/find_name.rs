@@ -19,7 +19,7 @@ impl NamenodeService {
     ) -> Result<Reply, RpcError> {
         let mut request: FindNameRequest = request.decode()?;
         request.caller = self.caller_with_scope(principal, request.caller).await?;
-        let is_gateway = !matches!(principal, Principal::Local(_) | Principal::User(..));
+        let is_gateway = !principal.is_user();
         self.group.linearize().await?;
         let until = recall::patience();
         loop {

@@ -341,7 +341,7 @@ impl NamenodeService {
             Method::Fsck => self.fsck(principal, request).await,
             Method::FsckFiles => self.fsck_files(principal, request).await,
             Method::ListLeasedFiles => self.list_leased_files(principal, request).await,
-            Method::Metrics => self.metrics(),
+            Method::Metrics => self.metrics(principal),
             Method::IssueToken => self.issue_token(principal, request).await,
             Method::IssueS3Key => self.issue_s3_key(principal, request).await,
             Method::FetchBucketSettings => self.fetch_bucket_settings(request).await,

@@ -39,6 +39,11 @@ pub(crate) enum Principal {
 }
 
 impl Principal {
+    /// Whether the connection is one user's, and not that of a node or an operator.
+    pub(super) fn is_user(&self) -> bool {
+        matches!(self, Self::Local(_) | Self::User(..))
+    }
+
     /// Whose sessions this one may use; empty where everybody is believed.
     pub fn owner(&self) -> String {
         match self {

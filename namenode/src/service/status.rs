@@ -262,10 +262,12 @@ impl NamenodeService {
         self.group.members().into_iter().map(status).collect()
     }
 
-    pub(super) fn metrics(&self) -> Result<Reply, RpcError> {
-        Ok(Reply::new(&MetricsReply {
-            text: self.metrics.render(),
-        }))
+    pub(super) fn metrics(&self, principal: &Principal) -> Result<Reply, RpcError> {
+        let text = match principal.is_user() {
+            true => self.metrics.render_without_paths(),
+            false => self.metrics.render(),
+        };
+        Ok(Reply::new(&MetricsReply { text }))
     }
 
     pub(super) async fn greet(&self, request: Request) -> Result<Reply, RpcError> {

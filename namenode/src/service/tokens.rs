@@ -27,11 +27,13 @@ const NAME_BYTES_MAX: usize = 100;
 
 /// Whether a caller may see and change a token. With a scope, it has only those that are no wider.
 fn is_managed_by(caller: &Caller, bearer: &Caller) -> bool {
-    match (&caller.scope, &bearer.scope) {
-        (None, _) => caller.uid == 0 || bearer.uid == caller.uid,
-        (Some(own), Some(other)) => bearer.uid == caller.uid && own.includes(other),
-        (Some(_), None) => false,
-    }
+    ((caller.uid == 0 && caller.scope.is_none()) || bearer.uid == caller.uid)
+        && is_no_wider(bearer, caller)
+}
+
+fn is_no_wider(bearer: &Caller, caller: &Caller) -> bool {
+    let other = bearer.scope.as_deref();
+    (caller.scope.as_ref()).is_none_or(|own| other.is_some_and(|it| own.includes(it)))
 }
 
 /// The scope of a new token, which inherits that of its issuer.
@@ -247,7 +249,15 @@ impl NamenodeService {
         let is_renewer = shown.as_ref().is_some_and(|(_, own)| {
             !own.user.is_empty() && record.renewer.as_ref() == Some(&own.user)
         });
-        if !is_managed_by(&caller, &record.bearer) && !is_renewer {
+        let is_own = (shown.as_ref()).is_some_and(|(own, _)| [id, record.parent].contains(own));
+        let is_permitted = match &caller.scope {
+            Some(scope) if scope.is_read_only => is_own,
+            _ => {
+                is_managed_by(&caller, &record.bearer)
+                    || (is_renewer && is_no_wider(&record.bearer, &caller))
+            }
+        };
+        if !is_permitted {
             if let Some(scope) = &caller.scope {
                 return Err(scope.refusal(&format!("token {id}")).into());
             }

@@ -177,6 +177,9 @@ pub struct Attributes {
     /// The directory may have snapshots.
     #[prost(bool, tag = "45")]
     pub snapshottable: bool,
+    /// The directory only leads to the caller's scope, so a listing leaves out its other names.
+    #[prost(bool, tag = "46")]
+    pub is_above_scope: bool,
 }
 
 /// Which file bytes are which chunk bytes.

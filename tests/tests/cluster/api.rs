@@ -578,6 +578,7 @@ async fn dashboards_and_alerts_name_metrics_that_exist() {
     }
     // Only the superuser's scrape gets these. `e2e/scopes` reads them.
     for name in [
+        "readable",
         "space_used_bytes",
         "space_limit_bytes",
         "names_used",

@@ -23,7 +23,7 @@ use crate::owners::Owners;
 use crate::paths::{ends_in_dots, local, through_links};
 use crate::policy::{Follow, Overwrite, Policy, XattrScope};
 use crate::report::{Report, Verbatim, in_source};
-use crate::tree::{Directory, Entry, Target, existing};
+use crate::tree::{Directory, Entry, Target, check_whole, existing};
 
 const PAIRS_AT_ONCE: usize = 64;
 
@@ -199,6 +199,7 @@ impl Batch {
                 )?;
             }
         }
+        check_whole(&entry.attributes)?;
         Ok(match (entry.kind(), &self.source) {
             (InodeKind::Fifo | InodeKind::CharDevice | InodeKind::BlockDevice, System::Local) => {
                 (Arc::new(Stream(Some(local(path)))), Stream::entry())

@@ -66,7 +66,7 @@ impl Restore<'_> {
             else {
                 continue;
             };
-            let limits = self.allowances(InodeId(live.inode), index == 0).await?;
+            let limits = self.allowances(live, index == 0).await?;
             let kinds = [(NAME_QUOTA, "names"), (SPACE_QUOTA, "bytes with replicas")];
             for ((allowance, growth), (which, unit)) in limits.into_iter().zip(own).zip(kinds) {
                 if let Some(Allowance { limit, used }) = allowance
@@ -88,13 +88,17 @@ impl Restore<'_> {
     }
 
     /// A directory's own limits on names and space. For the top, also those above it.
-    async fn allowances(&self, id: InodeId, is_top: bool) -> Result<[Option<Allowance>; 2]> {
+    async fn allowances(&self, live: &Attributes, is_top: bool) -> Result<[Option<Allowance>; 2]> {
+        let id = InodeId(live.inode);
         if is_top {
             let limits = self.fs.limits(id).await?;
             return Ok([limits.tightest_names, limits.tightest_space]);
         }
         if self.fs.properties(id).await?.quota.is_none() {
-            return Ok([None; 2]);
+            let parent = self.fs.properties(InodeId(live.parent)).await?;
+            if !parent.quota.is_some_and(|it| it.limits_children()) {
+                return Ok([None; 2]);
+            }
         }
         let usage = self.fs.usage(id, false).await?.unwrap_or_default();
         let own = [

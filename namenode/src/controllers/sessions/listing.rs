@@ -113,9 +113,7 @@ fn describe(sessions: &Sessions, id: SessionId, record: &SessionRecord) -> Clien
         owner if crate::namespace::session_owner::is_unproved(owner) => {
             client.description.as_ref().map(|it| it.uid)
         }
-        owner => owner
-            .strip_prefix("user ")
-            .map_or(Some(0), |it| it.parse().ok()),
+        owner => crate::namespace::session_owner::uid_of(owner).or(Some(0)),
     };
     client
 }

@@ -14,7 +14,9 @@ use cairn_protocol::{ErrorCode, level};
 use prost::Message;
 
 use super::path::{self, Ancestry, Node};
-use super::{Context, OpError, fence, inode, ops, permission, quota, require_level, tail, trash};
+use super::{
+    Context, OpError, fence, inode, ops, permission, quota, require_level, scope, tail, trash,
+};
 use crate::store::{self, Read, Txn};
 pub(crate) use list::list;
 pub(crate) use open_files::OpenFiles;
@@ -36,8 +38,8 @@ pub(super) fn apply(
         return Err(ErrorCode::Malformed.into());
     };
     let (id, mut ctx) = (InodeId(change.policy.directory), ctx.clone());
-    if change.action() != ExpiryAction::Set {
-        super::scope::require_inside(txn, &ctx.caller, id)?;
+    if !matches!(change.action(), ExpiryAction::Set | ExpiryAction::Clear) {
+        scope::require_inside(txn, &ctx.caller, id)?;
     }
     let mut linked = Vec::new();
     match ExpiryAction::try_from(change.action) {
@@ -88,6 +90,11 @@ fn clear(txn: &mut Txn, id: InodeId, ctx: &Context) -> Result<(), OpError> {
         }
         Err(error) => return Err(error),
     };
+    match &top {
+        Some(top) => scope::require_inside(txn, &ctx.caller, top.id)?,
+        None if scope::covers(&ctx.caller, &policy.real_path) => {}
+        None => return Err(scope::refusal(&ctx.caller, &Location::inode(id))),
+    }
     match &top {
         _ if may_run(&ctx.caller, &policy) => {}
         Some(top) => require_owner(&ctx.caller, top)?,

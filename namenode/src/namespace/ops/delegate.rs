@@ -8,7 +8,7 @@ use super::transaction::ITEMS_MAX;
 use crate::namespace::context::Context;
 use crate::namespace::error::OpError;
 use crate::namespace::permission::{self, EXECUTE, WRITE};
-use crate::namespace::scope::Position;
+use crate::namespace::scope::Locator;
 use crate::namespace::{delegation, fence, inode, path::Node, quota};
 use crate::store::records::Delegation;
 use crate::store::{self, Txn};
@@ -54,7 +54,8 @@ fn take(txn: &mut Txn, ctx: &Context, id: InodeId) -> Result<(), OpError> {
     }
     let may = permission::owns(&ctx.caller, &record)
         && permission::allows(&ctx.caller, &record, WRITE | EXECUTE);
-    if !may || !Position::of_admitted(txn, &ctx.caller, id)?.is_inside() {
+    // A handle is not enough: a replay has none, so it would fail after a move out of the scope.
+    if !may || !Locator::new(txn, &ctx.caller)?.position(id)?.is_inside() {
         return Err(failed(ErrorCode::PermissionDenied));
     }
     if !delegation::is_possible(&record) {

@@ -65,7 +65,9 @@ fn discard_upload(
 ) -> Result<(), OpError> {
     let mut uploads = walk.parent().clone();
     if !permission::owns(&ctx.caller, &walk.parents[0].inode) {
-        tree::check_may_remove(&ctx.caller, &walk.shown, &uploads, &upload.inode)?;
+        if ctx.stamp.level < level::V0_6 {
+            tree::check_may_remove(&ctx.caller, &walk.shown, &uploads, &upload.inode)?;
+        }
         if !permission::owns(&ctx.caller, &upload.inode) {
             return Err(walk.failure(ErrorCode::PermissionDenied));
         }

@@ -12,6 +12,7 @@ use cairn_protocol::messages::operation::{
 use super::transaction::{self, ITEMS_MAX};
 use crate::namespace::context::{Context, Stamp};
 use crate::namespace::error::OpError;
+use crate::namespace::scope::Locator;
 use crate::namespace::{delegation, journal, late_steps, quota};
 use crate::store::records::SessionRecord;
 use crate::store::{self, Txn};
@@ -119,8 +120,10 @@ fn take(
         && !is_replay
     {
         let id = InodeId(made.attributes.inode);
-        let is_above_scope = !made.attributes.handle.is_empty();
-        if is_above_scope || (step.inode == 0 && quota::is_tight(txn, id)?) {
+        if step.inode == 0
+            && (quota::is_tight(txn, id)?
+                || !Locator::new(txn, &ctx.caller)?.position(id)?.is_inside())
+        {
             // Mounts of every version take this flag to mean that the directory is not delegated.
             made.attributes.has_acl = true;
         } else {

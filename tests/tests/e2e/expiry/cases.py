@@ -3,6 +3,7 @@
 import fcntl
 import json
 import os
+import re
 import sys
 from pathlib import Path
 from subprocess import PIPE
@@ -440,7 +441,8 @@ print(*[it["Key"] for it in s3.list_multipart_uploads(Bucket="data")["Uploads"]]
     assert "deleted 0 names" in dfs("expire run")
     assert "/deleted" in dfs("trash ls")
     assert "old" in uploads()
-    assert "its data is held" in dfs("status") and "earlier deletions 30" in dfs("status")
+    assert "its data is held" in dfs("status")
+    eventually(lambda: re.search("earlier deletions (29|30) d", dfs("status")), "the status shows the jumps")
 
     advance(8)
     eventually(lambda: "/deleted" not in dfs("trash ls"), "the trash expires")

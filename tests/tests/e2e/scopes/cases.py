@@ -8,6 +8,7 @@ import os
 import random
 import re
 import select
+import signal
 import sys
 from importlib import resources
 from pathlib import Path
@@ -15,10 +16,11 @@ from subprocess import PIPE
 
 import interfaces
 from botocore.exceptions import ClientError
-from cairn_rig import REPOSITORY, eventually, is_mounted, run, start, stop, unmount
+from cairn_rig import REPOSITORY, eventually, freeze, is_mounted, run, start, stop, unmount
 from rig import (
     DFS,
     REFUSAL,
+    attempt,
     dfs,
     environment,
     http,
@@ -132,7 +134,13 @@ def no_interface_shows_or_changes_anything_outside():
     assert dfs(f"ls {LAKE}", token) == "a" and dfs("ls /buckets", token) == "lake"
     for path in f"{LAKE}/a/inx/f", f"{LAKE}/a/missing", f"{LAKE}/a/f/below":
         refused(f"stat {path}", token)
-    refused(f"trash ls {LAKE}/a/inx", token)
+    for line in (
+        "trash ls {}/a/inx",
+        "du -s {}",
+        "get -r {} partial",
+        "sync --delete cairn:{} file:before/lake",
+    ):
+        refused(line.format(LAKE), token, "the token's scope")
     watcher = start(DFS, "watch", "-R", "/", env=environment(token), stdout=PIPE)
     seen = []
 
@@ -182,6 +190,16 @@ def derived_tokens_inherit_the_scope():
     assert http("DELETE", f"/api/v1/tokens/{issued['token']['id']}", token)[0] == 204
     refused("ls /", issued["secret"], "revoked")
     assert http("POST", "/api/v1/tokens", token, {"paths": ["/"], "path": "/"})[0] == 400
+    http("GET", "/webhdfs/v1/?op=GETDELEGATIONTOKEN&renewer=yarn", dfs("token issue 2001"))
+    delegated = json.loads(dfs("token list --json"))[-1]["id"]
+    refused(f"token revoke {delegated}", dfs("token issue yarn --path /other"))
+    dfs("token issue root --read-only")
+    sibling = json.loads(dfs("token list --json"))[-1]["id"]
+    refused(f"token revoke {sibling}", dfs("token issue root --read-only"))
+    dfs(f"expire set --after 1d {TOP}/d", token)
+    dfs(f"rm -r -skipTrash {TOP}/d", token)
+    dfs(f"mkdir {TOP}/d", token)
+    dfs(f"expire clear {TOP}/d", token)
     for path in "lake", f"{LAKE}/*", f"{TOP}/../x":
         refused(f"token issue --path {path}", None, "a path of a scope")
 
@@ -222,7 +240,8 @@ def a_read_only_token_changes_nothing():
 
 def a_key_for_one_prefix_serves_real_clients():
     import duckdb
-    import pyarrow
+    import pyarrow.dataset
+    import pyarrow.fs
     from deltalake import DeltaTable, write_deltalake
 
     up("--secure", "--s3=9878")
@@ -243,6 +262,13 @@ def a_key_for_one_prefix_serves_real_clients():
     for mode in "error", "append":
         write_deltalake(url, pyarrow.table({"id": range(10)}), mode=mode)
     assert DeltaTable(url).to_pyarrow_dataset().scanner(use_threads=False).count_rows() == 20
+
+    arrow = pyarrow.fs.S3FileSystem(
+        endpoint_override=key["AWS_ENDPOINT_URL"], tls_ca_file_path=os.environ["CAIRN_CA"]
+    )
+    pyarrow.dataset.write_dataset(
+        pyarrow.table({"id": [1]}), "lake/a/in/arrow", format="parquet", filesystem=arrow
+    )
 
     db = duckdb.connect(config={"autoinstall_known_extensions": False})
     [extension] = Path(str(resources.files("duckdb_extension_httpfs"))).rglob("httpfs.duckdb_extension")
@@ -276,7 +302,16 @@ def users_of_one_bucket_upload_in_parts_side_by_side():
         assert [it["Key"] for it in client.list_multipart_uploads(Bucket="lake")["Uploads"]] == keys
     for client in guest, narrow:
         denied(client.abort_multipart_upload, "NoSuchUpload", **uploads["own"])
+    refused(f"put - {LAKE}/.s3-uploads/mine", dfs("token issue 2002"), "Permission denied", input="")
     narrow.abort_multipart_upload(**uploads["narrow/k"])
+    dfs(f"quota set --each-child --space 1000 {LAKE}")
+    owner.upload_part(**uploads["own"], PartNumber=2, Body=bytes(2000))
+    extra = {"Bucket": "lake", "Key": "guest/extra"}
+    extra["UploadId"] = guest.create_multipart_upload(**extra)["UploadId"]
+    guest.upload_part(**extra, PartNumber=1, Body=bytes(600))
+    denied(guest.upload_part, "QuotaExceeded", **extra, PartNumber=2, Body=bytes(600))
+    guest.abort_multipart_upload(**extra)
+    denied(guest.abort_multipart_upload, "NoSuchUpload", **extra)
     for client, key in (guest, "guest/k"), (owner, "own"):
         part = {"PartNumber": 1, "ETag": client.upload_part(**uploads[key], PartNumber=1, Body=key)["ETag"]}
         client.complete_multipart_upload(**uploads[key], MultipartUpload={"Parts": [part]})
@@ -318,13 +353,24 @@ def a_mount_of_one_directory_survives_a_takeover_a_replay_and_a_rename():
         (top / f"job/{number}").write_text(str(number))
     stop(process)
     unmount(top)
+    for scope in "--path /site/other", "--read-only":
+        wrong = dfs(f"token issue root --acts-for-others {scope}")
+        attempt(f"mount --replay -o journal={Path.cwd()}/journal", wrong)
+    assert not list(Path("journal").rglob("*.recovered"))
     another = dfs("token issue root --acts-for-others --path /site/home")
     top, process = mount("mnt", "cairn:/site/home", another)
     assert [(top / f"job/{it}").read_text() for it in range(200)] == [str(it) for it in range(200)]
 
+    assert {it["uid"] for it in json.loads(dfs("client ls --json"))} == {0}
+
     dfs("mv /site/home /moved")
-    (top / "later").write_text("later")
-    assert dfs("cat /moved/later") == "later"
+    (top / "later").mkdir()
+    for number in range(50):
+        (top / f"later/{number}").write_text("later")
+    # A replay would be refused outside the scope, so nothing may wait in the journal.
+    freeze(process)
+    assert dfs("cat /moved/later/49") == "later"
+    process.send_signal(signal.SIGCONT)
     dfs("rm -r /moved")
 
     def is_stale():
@@ -359,9 +405,19 @@ def each_child_has_a_quota_and_a_gauge():
     assert 'dfs_quota_space_used_bytes{path="/home/n%22ew"} 950' in lines
     assert 'dfs_quota_space_limit_bytes{path="/home/own"} 5000' in lines
     assert lines.index("# EOF") == len(lines) - 1
-    for token in None, dfs("token issue 2001"), dfs("token issue root --path /other"):
+    for token in None, "expired", dfs("token issue 2001"), dfs("token issue root --path /other"):
         status, text = http("GET", "/metrics", token)
-        assert status == 200 and "/home" not in text
+        assert status == 200 and "/home" not in text and "dfs_namenode_" in text
+        assert ("dfs_quota_readable 0" in text) == bool(token)
+
+    dfs("mkdir /large")
+    dfs("put - /large/f", input="x" * 1001)
+    refused("mv /large /home/large", None, "each directory in /home is 1000")
+    top, _ = mount("mnt", "cairn:/home", None)
+    for number in range(5):
+        (top / f"user-{number}").mkdir()
+        fails(errno.EDQUOT, (top / f"user-{number}/f").write_bytes, bytes(1001))
+    dfs(f"umount {top}")
 
     dfs("mv /home/old /left")
     dfs("put - /left/g", input="x" * 2000)
@@ -381,6 +437,9 @@ def the_recipes_of_the_guide_work():
     s3.upload_fileobj(io.BytesIO(bytes(9 << 20)), "lake", "incoming/large")
     assert [it["Key"] for it in s3.list_objects_v2(Bucket="lake", Prefix="incoming/l")["Contents"]]
     denied(s3.put_object, Bucket="lake", Key="incoming-old/small")
+    s3.head_bucket(Bucket="lake")
+    s3.put_object(Bucket="lake", Key="incoming/")
+    denied(s3.put_object, Bucket="lake", Key="incoming-old/")
     dfs("mkdir /home/ada")
     assert json.loads(dfs("quota ls --json /home/ada"))[0]["space_quota_bytes"] == 100 << 30
 
