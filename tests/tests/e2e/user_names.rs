@@ -24,7 +24,7 @@ fn names_are_added_on_request_and_shown_everywhere() {
     run("--user 7 setfacl --add-names -m u:hive_x:r /f").fails(1, "not permitted");
     run("chown --add-names hive_x /none").fails(1, "No such file");
     run("setfacl --add-names -m u:hive_x:z /f").fails(2, "`z` is not a permission");
-    run("token issue hive_x").fails(1, "user tokens require auth");
+    run("token issue hive_x").fails(1, "scopes require auth");
     run("find / -user hive_x").fails(2, "no user `hive_x`");
 
     run("chown --add-names hive_x:supergroup /f").ok();

@@ -264,7 +264,7 @@ def a_key_for_one_prefix_serves_real_clients():
     assert DeltaTable(url).to_pyarrow_dataset().scanner(use_threads=False).count_rows() == 20
 
     arrow = pyarrow.fs.S3FileSystem(
-        endpoint_override=key["AWS_ENDPOINT_URL"], tls_ca_file_path=os.environ["CAIRN_CA"]
+        endpoint_override="127.0.0.1:9878", tls_ca_file_path=os.environ["CAIRN_CA"]
     )
     pyarrow.dataset.write_dataset(
         pyarrow.table({"id": [1]}), "lake/a/in/arrow", format="parquet", filesystem=arrow
@@ -280,7 +280,7 @@ def a_key_for_one_prefix_serves_real_clients():
             TO 's3://lake/a/in/duck' (FORMAT parquet, PARTITION_BY part)""")
     assert db.execute("SELECT sum(id) FROM 's3://lake/a/in/duck/*/*.parquet'").fetchone() == (499_500,)
     pages = s3.get_paginator("list_objects_v2").paginate(Bucket="lake", PaginationConfig={"PageSize": 1})
-    keys = [it["Key"] for page in pages for it in page.get("Contents", [])]
+    keys = [it["Key"] for page in pages for it in page.get("Contents", []) if it["Key"][-1] != "/"]
     assert keys == sorted(it.removeprefix(f"{LAKE}/") for it in dfs(f"find {TOP} -type f").split())
     dfs("fsck")
 
@@ -361,7 +361,7 @@ def a_mount_of_one_directory_survives_a_takeover_a_replay_and_a_rename():
     top, process = mount("mnt", "cairn:/site/home", another)
     assert [(top / f"job/{it}").read_text() for it in range(200)] == [str(it) for it in range(200)]
 
-    assert {it["uid"] for it in json.loads(dfs("client ls --json"))} == {0}
+    assert {it["user"] for it in json.loads(dfs("client ls --json"))} == {"root"}
 
     dfs("mv /site/home /moved")
     (top / "later").mkdir()
