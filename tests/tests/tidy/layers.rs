@@ -37,7 +37,7 @@ const CRATES: &[Crate] = &[
             &["commands"],
             &["hdfs"],
             &["cluster", "operands"],
-            &["credentials", "global", "progress", "waiting"],
+            &["credentials", "global", "progress", "scope", "waiting"],
             &["session"],
             &["paths"],
             &["instant", "uri"],
