@@ -30,6 +30,8 @@ def refused(reason: str, line: str, user: str = "root", **variables: str) -> Non
 
 def advance(days: int) -> None:
     os.truncate(DAYS, DAYS.stat().st_size + days)
+    # Until a later log entry is applied, one that was in flight makes the days look like a jump.
+    dfs("touch /")
 
 
 def create(*paths: str) -> None:
@@ -92,7 +94,7 @@ def a_run_of_many_pages_is_restored_as_one() -> None:
     dfs("expire set --after 2d /s")
     assert "deleted 0 names" in dfs("expire run")
     advance(3)
-    eventually(lambda: "would delete 1100 names" in dfs("expire run -n"), "the cluster has measured the days")
+    assert "would delete 1100 names" in dfs("expire run -n")
     assert "deleted 1100 names" in dfs("expire run")
     dfs("trash restore /s")
     assert below("/s") == before
