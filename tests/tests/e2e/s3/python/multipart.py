@@ -71,8 +71,10 @@ def parts_are_checked_and_completed():
     # A new upload whose gateway thought that it was 1970 stays. One whose gateway stopped between
     # its completion and its removal goes.
     misdated = f"{os.getuid():08x}{0:028x}"
-    for name in [misdated, f"{upload.id}.done"]:
-        dfs("mkdir", "-p", f"{UPLOADS}/{name}/00001")
+    completed = Upload(s3, "g")
+    completed.send(1, b"part")
+    dfs("mv", f"{UPLOADS}/{completed.id}", f"{UPLOADS}/{completed.id}.done")
+    dfs("mkdir", f"{UPLOADS}/{misdated}")
     assert [misdated, Upload(s3, "f").id] == dfs("ls", UPLOADS).split()
 
 

@@ -36,9 +36,9 @@ def a_completion_needs_no_quota_beyond_its_parts():
 
     # A tighter quota on the key's own directory still holds, and the upload outlives the refusal.
     put(s3, "tight/")
-    dfs("quota", "set", "--space", "1M", f"{ROOT}/tight")
     upload = Upload(s3, "tight/k")
     parts = [upload.send(1, content(3, 2 * MIB))]
+    dfs("quota", "set", "--space", "1M", f"{ROOT}/tight")
     assert outcome(upload.complete, parts) == "QuotaExceeded"
     dfs("quota", "set", "--space", "2M", f"{ROOT}/tight")
     upload.complete(parts)
