@@ -119,12 +119,18 @@ impl Snapshot {
                         .into()
                 };
                 let (directory, name) = (session.path(&directory)?, name.unwrap_or_else(now));
-                fs.create_snapshot(&directory, name.as_bytes()).await?;
+                let gap = fs
+                    .internal()
+                    .create_checked_snapshot(&directory, name.as_bytes())
+                    .await?;
                 writeln!(
                     session.out,
                     "{}",
                     escape(&snapshot_path(&directory, name.as_bytes()))
                 )?;
+                if let Some(cause) = gap {
+                    anyhow::bail!("the snapshot is taken, but incomplete: {cause}");
+                }
             }
             SnapshotCommand::Ls(list) => list.run(session).await?,
             SnapshotCommand::Diff(diff) => diff.run(session).await?,

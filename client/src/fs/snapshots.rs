@@ -1,7 +1,6 @@
 //! Takes, lists, renames and deletes snapshots. They are read like any other files, under
 //! `DIRECTORY/.snapshot/NAME`.
 
-use cairn_protocol::Method;
 use cairn_protocol::messages::admin::AdminReply;
 use cairn_protocol::messages::operation::OperationKind;
 use cairn_protocol::messages::query::{QueryKind, QueryResult};
@@ -9,10 +8,42 @@ use cairn_protocol::messages::snapshot::{
     ChangeSnapshots, FlushedRequest, ListSnapshots, ListSnapshottable, RenameSnapshot,
     SnapshotAction, SnapshotListing, SnapshotSchedule, SnapshottableDirectory,
 };
+use cairn_protocol::{ErrorCode, Method};
 
 use super::FileSystem;
+use super::internal::Internal;
 use crate::error::{Error, Result, Subject};
 use crate::path::Place;
+
+/// The leader waits two seconds for each flush, and a busy mount may need longer.
+const FLUSH_ATTEMPTS: usize = 4;
+
+impl Internal<'_> {
+    /// Takes a snapshot as [`FileSystem::create_snapshot`] does. Returns why it may lack files that a
+    /// mount has closed, if it may.
+    pub async fn create_checked_snapshot(
+        self,
+        directory: impl Into<Place>,
+        name: impl Into<Vec<u8>>,
+    ) -> Result<Option<String>> {
+        let (directory, action) = (directory.into(), SnapshotAction::Create(name.into()));
+        let mut cause = None;
+        for _ in 0..FLUSH_ATTEMPTS {
+            match self
+                .0
+                .send_snapshot_change(directory.clone(), action.clone(), true)
+                .await
+            {
+                Err(Error::Refused { failure, .. }) if failure.code == ErrorCode::WouldBlock => {
+                    cause = Some(failure.message);
+                }
+                taken => return taken.map(|()| None),
+            }
+        }
+        self.0.change_snapshots(directory, action).await?;
+        Ok(cause)
+    }
+}
 
 impl FileSystem {
     /// Lets the owner of a directory take snapshots of it. Only the superuser may call this.
@@ -92,10 +123,20 @@ impl FileSystem {
     }
 
     async fn change_snapshots(&self, directory: Place, action: SnapshotAction) -> Result<()> {
+        self.send_snapshot_change(directory, action, false).await
+    }
+
+    async fn send_snapshot_change(
+        &self,
+        directory: Place,
+        action: SnapshotAction,
+        requires_flush: bool,
+    ) -> Result<()> {
         let (location, subject) = directory.resolve()?;
         let change = ChangeSnapshots {
             location,
             action: Some(action),
+            requires_flush,
         };
         self.context
             .change(&subject, OperationKind::ChangeSnapshots(change))

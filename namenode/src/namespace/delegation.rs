@@ -112,7 +112,7 @@ pub(super) fn note_content(
         && directory.delegated_to != ctx.session.0
         && !stands(txn, directory.delegation())?
     {
-        directory.delegate(Delegation::default());
+        replace(&mut directory, ctx, Delegation::default());
         store::inode::put_unnoticed(txn, id, &directory);
     }
     Ok(())
@@ -121,8 +121,16 @@ pub(super) fn note_content(
 /// Somebody changes names in a directory: its former holder does not know them any more.
 pub(super) fn note_names(directory: &mut InodeRecord, ctx: &Context) {
     if directory.delegated_to != ctx.session.0 {
-        directory.delegate(Delegation::default());
+        replace(directory, ctx, Delegation::default());
     }
+}
+
+/// Changes the holder of a directory, and remembers one that has not returned it.
+pub(super) fn replace(directory: &mut InodeRecord, ctx: &Context, new: Delegation) {
+    if ctx.stamp.level >= level::V0_6 && ![0, ctx.session.0].contains(&directory.delegated_to) {
+        directory.former_holder = directory.delegated_to;
+    }
+    directory.delegate(new);
 }
 
 /// Fails if a step takes a name away that its client may take for another one: in a directory that is not its own any more, because it was

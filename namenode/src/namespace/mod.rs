@@ -98,7 +98,7 @@ pub use read::{
     retain_reachable,
 };
 pub(crate) use read::{NameSearch, Whereabouts};
-pub(crate) use read::{fragments, mirrors, unnamed};
+pub(crate) use read::{fragments, holders, mirrors, unnamed};
 pub(crate) use replication::{is_generous, wanted_by};
 pub use shared::{is_shareable, is_shared_by_others};
 pub(crate) use snapshot::history::owner_of_map;

@@ -2,7 +2,7 @@
 
 use cairn_daemon::blocking;
 use cairn_protocol::ErrorCode;
-use cairn_protocol::ids::InodeId;
+use cairn_protocol::ids::{InodeId, SessionId};
 use cairn_protocol::messages::admin::AdminReply;
 use cairn_protocol::messages::common::Caller;
 use cairn_protocol::messages::query::{QueryKind, QueryResult, Stat};
@@ -12,7 +12,7 @@ use cairn_protocol::rpc::{Reply, Request, RpcError};
 use super::client::op_error;
 use super::principal::Principal;
 use super::{NamenodeService, internal};
-use crate::namespace::{self, mirrors};
+use crate::namespace::{self, holders, mirrors};
 use crate::store::{Read, mirror};
 
 impl NamenodeService {
@@ -55,17 +55,51 @@ impl NamenodeService {
                     }
                     return Ok(());
                 }
-                self.quiesce(it.inode.into()).await
+                self.quiesce(it.inode.into(), caller, change).await
             }
             // A directory above it is delegated, and other mounts may hold directories below it.
-            Err(namespace::OpError::Delegated(directory)) => self.quiesce(directory).await,
+            Err(namespace::OpError::Delegated(directory)) => {
+                self.quiesce(directory, caller, change).await
+            }
             _ => Ok(()),
         }
     }
 
-    async fn quiesce(&self, directory: InodeId) -> Result<(), RpcError> {
-        self.controllers.flush_mounts(directory).await?;
+    async fn quiesce(
+        &self,
+        directory: InodeId,
+        caller: &Caller,
+        change: &ChangeSnapshots,
+    ) -> Result<(), RpcError> {
+        let unconfirmed = self.controllers.flush_mounts(directory).await?;
+        for session in unconfirmed.into_iter().filter(|_| change.requires_flush) {
+            self.check_holds_nothing(session, directory, caller).await?;
+        }
         self.controllers.sync_tails_below(directory).await
+    }
+
+    /// A mount keeps closed files only in the directories that are delegated to it.
+    async fn check_holds_nothing(
+        &self,
+        session: SessionId,
+        directory: InodeId,
+        caller: &Caller,
+    ) -> Result<(), RpcError> {
+        let seen = self.footprints.of(self.group.require_leader()?, session.0);
+        let store = self.group.state().store();
+        let holds = move || holders::holds_any(&store.snapshot(), session, seen, directory);
+        if !blocking(move || holds().map_err(internal)).await? {
+            return Ok(());
+        }
+        let mut message =
+            "a mount that does not respond may have closed files there and not stored them"
+                .to_owned();
+        if caller.uid == 0 {
+            message += &format!(
+                " (client {session} in `dfs client ls`; `dfs client evict` gives them up)"
+            );
+        }
+        Err(RpcError::new(ErrorCode::WouldBlock, message))
     }
 
     /// A snapshot is acknowledged only when its data is on disk. The client's retry comes here again.

@@ -11,6 +11,10 @@ pub struct ChangeSnapshots {
     /// What to do.
     #[prost(oneof = "SnapshotAction", tags = "2, 3, 4, 5, 6")]
     pub action: Option<SnapshotAction>,
+    /// The leader refuses a creation with `WouldBlock` if a mount that may hold closed files below the
+    /// directory has not flushed them. Apply ignores this.
+    #[prost(bool, tag = "7")]
+    pub requires_flush: bool,
 }
 
 /// The changes. Only the superuser may use `Allow`; the owner of the directory may use the others.

@@ -256,6 +256,7 @@ impl Imagination {
             }),
             Kind::ChangeSnapshots(_) => Kind::ChangeSnapshots(ChangeSnapshots {
                 location: self.location(),
+                requires_flush: false,
                 action: Some(match self.number() % 4 {
                     0 => SnapshotAction::Allow(self.chance(0.9)),
                     1 => SnapshotAction::Delete(b"a".to_vec()),

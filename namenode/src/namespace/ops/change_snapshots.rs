@@ -136,7 +136,7 @@ fn set_allowed(
             ..SnapshottableRecord::default()
         };
         store::SNAPSHOTTABLE.put(txn, node.id, &row);
-        node.inode.delegate(Delegation::default());
+        delegation::replace(&mut node.inode, ctx, Delegation::default());
     } else {
         let count = store::SNAPSHOTTABLE
             .get(txn, node.id)?

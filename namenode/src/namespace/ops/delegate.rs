@@ -83,7 +83,7 @@ fn take(txn: &mut Txn, ctx: &Context, id: InodeId) -> Result<(), OpError> {
         session.has_delegations = true;
         store::SESSIONS.put(txn, ctx.session, &session);
     }
-    node.inode.delegate(delegation);
+    delegation::replace(&mut node.inode, ctx, delegation);
     store::inode::put_unnoticed(txn, id, &node.inode);
     delegation::note_taken(txn, &node);
     Ok(())

@@ -43,7 +43,7 @@ pub(super) fn apply(txn: &mut Txn, cmd: &SetXattr, ctx: &Context) -> Result<Outc
         let named = (&cmd.name[..], &cmd.value[..]);
         xattr::set_acl(&ctx.caller, &cmd.location, &mut node.inode, named)?;
         if !delegation::is_possible(&node.inode) {
-            node.inode.delegate(Delegation::default());
+            delegation::replace(&mut node.inode, ctx, Delegation::default());
         }
     } else {
         account(cmd, &mut node.inode, old.as_deref())?;

@@ -14,6 +14,7 @@ mod changes;
 mod extents;
 mod find_name;
 pub(crate) mod fragments;
+pub(crate) mod holders;
 mod key_order;
 mod list;
 mod list_tree;

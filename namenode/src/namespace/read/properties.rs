@@ -51,7 +51,7 @@ fn describe(read: &impl Read, node: &Node) -> Result<InodeProperties, StoreError
         nlink: _,
         parent: _,
         entry_count: _,
-        // A backup's manifest has this, together with the schedule.
+        // A backup's index has this, together with the schedule.
         snapshottable: _,
         // The history and the present use of this very inode.
         ctime_delta_ns: _,
@@ -65,6 +65,7 @@ fn describe(read: &impl Read, node: &Node) -> Result<InodeProperties, StoreError
         moved_into_index: _,
         moved_ms: _,
         delegated_to: _,
+        former_holder: _,
         delegation_round: _,
         shared_holders: _,
         recalled_ms: _,

@@ -28,6 +28,7 @@ fn run(world: &mut World, operation: OperationKind) -> Result<(), ErrorCode> {
 fn snapshots(path: &str, action: SnapshotAction) -> OperationKind {
     OperationKind::ChangeSnapshots(ChangeSnapshots {
         location: Location::path(path),
+        requires_flush: false,
         action: Some(action),
     })
 }

@@ -70,6 +70,7 @@ fn an_owner_deletes_only_snapshots_that_no_backup_job_uses() {
     let change = |action| {
         OperationKind::ChangeSnapshots(ChangeSnapshots {
             location: Location::path("/d"),
+            requires_flush: false,
             action: Some(action),
         })
     };

@@ -45,6 +45,7 @@ struct Site {
 fn change(path: &str, action: SnapshotAction) -> OperationKind {
     OperationKind::ChangeSnapshots(ChangeSnapshots {
         location: Location::path(path),
+        requires_flush: false,
         action: Some(action),
     })
 }

@@ -224,6 +224,7 @@ impl Model {
         let directory = Location::inode(InodeId(in_slot(gone.root.0, DIRECTORY_SLOT)));
         let change = ChangeSnapshots {
             location: Location::inode(gone.root),
+            requires_flush: false,
             action: Some(SnapshotAction::Delete(gone.name.clone().into())),
         };
         self.site
