@@ -284,10 +284,19 @@ impl WriteBehind {
         // An estimate: overwritten bytes count twice until the attributes are fetched again.
         attributes.allocated = attributes.allocated.saturating_add(added);
         own.committed = true;
-        // 0 would mean "now", and many archives contain that time.
-        commit.mtime_ns = attributes.mtime_ns.max(1);
+        commit.mtime_ns = attributes.mtime_ns;
         let (at_ns, attributes) = (attributes.ctime_ns, attributes.clone());
-        let receipt = state.enqueue(entry(OperationKind::Commit(commit), at_ns), Vec::new());
+        let mut receipt = state.enqueue(entry(OperationKind::Commit(commit), at_ns), Vec::new());
+        // In a commit the time 0 means "now", and many archives contain that time.
+        if attributes.mtime_ns == 0 {
+            let time = SetAttributes {
+                location: Location::inode(InodeId(inode)),
+                mtime_ns: Some(0),
+                ..SetAttributes::default()
+            };
+            let last = state.enqueue(entry(OperationKind::SetAttributes(time), at_ns), Vec::new());
+            receipt.seq = last.seq;
+        }
         state.note_step(InodeId(inode), receipt.seq);
         state.log.expedite(receipt.seq);
         drop(state);

@@ -293,7 +293,7 @@ impl Target for ClusterDirectory {
             && change
                 .mode
                 .is_none_or(|it| it <= 0o777 && !self.attributes.has_acl)
-            && change.mtime_ns != Some(0)
+            && ![change.mtime_ns, change.atime_ns].contains(&Some(0))
             && self.is_default_block_size(staging.block_size);
         if !is_plain {
             return Ok(None);
@@ -302,7 +302,7 @@ impl Target for ClusterDirectory {
             mode: change.mode.unwrap_or(staging.mode),
             if_exists: if_exists(staging.replaces),
             mtime_ns: change.mtime_ns.unwrap_or(0),
-            atime_ns: change.atime_ns.map_or(0, |it| it.max(1)),
+            atime_ns: change.atime_ns.unwrap_or(0),
             ..write_options(staging)
         };
         let made = self
