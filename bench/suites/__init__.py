@@ -41,7 +41,7 @@ SUITES = {
         Number("--churn", 3, "how many times the usable space is written"),
     ],
     "append": [_LARGE_FILE, Number("--rounds", 5, _ROUNDS.meaning)],
-    "backup": [Number("--files", 200_000, "files of the larger tree", least=10)],
+    "backup": [Number("--files", 1_000_000, "files of the larger tree", least=10_000)],
     "compare": [Number("--rounds", 3, "further runs of the rows that are behind", least=0)],
     "core": [Number("--files", 1_000_000, "files of the large namespace; 0 skips it", 0, "FILES")],
     "disks": [Number("--disk-rate", 16, "MiB/s of each disk")],

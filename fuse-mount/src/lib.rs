@@ -47,7 +47,7 @@ pub use caller::{Requester, Thread};
 pub use coherence::invalidate::{
     Invalidation, InvalidationQueue, InvalidationRequest, Invalidator,
 };
-pub use config::{AccessTimes, HolderAddress, MountConfig, OwnerTranslation, TakeoverConfig};
+pub use config::{AccessTimes, HolderAddress, MountConfig, TakeoverConfig};
 pub use errno::{Errno, Outcome};
 pub use fs::{MountedFs, NewAttributes};
 pub use holder::{Holder, HolderMonitor, HolderStatus};
@@ -59,6 +59,6 @@ pub use mount::{
     look_up_if_asked, previous_arguments, release_killed, remount, remove_if_unused,
     serving_instance,
 };
-pub use snapshot::SnapshotFs;
+pub use snapshot::{BackupFiles, SnapshotFs};
 pub use sys::limit_heaps;
 pub use write_behind::replay::{NoResponse, Replay, replay};

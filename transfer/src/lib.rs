@@ -8,7 +8,7 @@
 //! engine/   walks a source and a target under a policy
 //! cluster/ local/   the file systems, behind the traits of `tree`
 //! owners    ids of two systems      exclude   patterns        mounted   the mount table
-//! expiry    deletes the files that have expired         backup/   prepares and checks a backup program's work
+//! expiry    deletes the files that have expired         backup/   indexes, restores and verifies backups
 //! report    counts and errors       losses    attributes that a copy lacks
 //! ```
 

@@ -4,6 +4,7 @@ use cairn_protocol::checksum::{Crc32c, append_zeros, combine};
 use cairn_protocol::messages::common::Extent;
 use cairn_protocol::messages::query::Extents;
 
+use super::extents::ExtentPage;
 use super::reader::Reader;
 use crate::context::Context;
 use crate::error::{Error, Result};
@@ -30,6 +31,21 @@ pub(crate) async fn checksum(context: &Context, place: &Place) -> Result<FileChe
             return Ok(checksum);
         }
     }
+}
+
+/// From a page that describes a whole file; `None` if an extent is cut.
+pub(crate) fn known_checksum(page: &ExtentPage) -> Option<u32> {
+    let (mut crc, mut offset) = (0, 0);
+    for extent in page.extents().iter().map(|it| &it.extent) {
+        let own = extent.crc_known.then_some(extent.crc32c)?;
+        crc = combine(
+            append_zeros(crc, extent.offset_in_file - offset),
+            own,
+            extent.length,
+        );
+        offset = extent.offset_in_file + extent.length;
+    }
+    Some(append_zeros(crc, page.attributes.size - offset))
 }
 
 /// `None` if the file changed meanwhile.

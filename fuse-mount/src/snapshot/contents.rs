@@ -2,21 +2,27 @@
 //! directory, as long as the program reads those too.
 
 use std::num::NonZeroUsize;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use cairn_client::{InodeId, InodeKind, OpenFile, SMALL_FILE_BYTES_MAX, SMALL_FILES_MAX};
+use cairn_client::{Error, InodeId, InodeKind, OpenFile, SMALL_FILE_BYTES_MAX, SMALL_FILES_MAX};
 use lru::LruCache;
 
-use super::{Entry, MANIFEST, SnapshotFs, lock};
-use crate::errno::Outcome;
+use super::backup::INDEX;
+use super::{Entry, SnapshotFs, lock};
+use crate::errno::{Errno, Outcome};
 
 const OPEN_FILES_MAX: NonZeroUsize = NonZeroUsize::new(16).expect("it is not 0");
 /// Two batches, because the threads of a program do not read in strict order.
 const FETCHED_MAX: NonZeroUsize = NonZeroUsize::new(2 * SMALL_FILES_MAX).expect("it is not 0");
 
+/// A job's run fails after this many files in a row have waited for datanodes in vain.
+const TIMEOUTS_IN_A_ROW_MAX: usize = 100;
+
 #[derive(Debug)]
 pub(super) struct Contents {
+    timeouts_in_a_row: AtomicUsize,
     /// The kernel sends no open and no close, so the files that were read last stay open.
     open: Mutex<LruCache<u64, Arc<OpenFile>>>,
     /// Held during a fetch, so that the next file's reader waits for it instead of repeating it.
@@ -39,6 +45,7 @@ impl Default for Contents {
         Self {
             open: Mutex::new(LruCache::new(OPEN_FILES_MAX)),
             small: small.into(),
+            timeouts_in_a_row: AtomicUsize::new(0),
         }
     }
 }
@@ -46,27 +53,79 @@ impl Default for Contents {
 fn is_small(entry: &Entry) -> bool {
     let file = &entry.attributes;
     file.kind() == InodeKind::File
-        && file.inode != MANIFEST
+        && file.inode != INDEX
         && (1..=SMALL_FILE_BYTES_MAX).contains(&file.size)
 }
 
 impl SnapshotFs {
     pub(crate) async fn read(&self, number: u64, offset: u64, length: usize) -> Outcome<Bytes> {
         let (page, index) = self.find(number).await?;
-        let whole = match &self.manifest {
-            Some(manifest) if number == MANIFEST => Some(manifest.clone()),
-            _ if is_small(&page[index]) => self.read_small(&page[index..]).await,
-            _ => None,
+        let Some(backup) = &self.backup else {
+            return self.check(number, self.read_file(&page[index..], offset, length).await);
         };
-        if let Some(whole) = whole {
+        if number == INDEX {
+            return backup.read_index(offset, length).map_err(|_| Errno::EIO);
+        } else if lock(&self.damage).contains_key(&number) {
+            return Err(Errno::EIO);
+        }
+        let read = match backup.pieces(number, offset, length) {
+            Some(pieces) => self.read_pieces(number, pieces).await,
+            None => self.read_file(&page[index..], offset, length).await,
+        };
+        self.note_read(number, read)
+    }
+
+    /// Lost data fails only its own file.
+    fn note_read(&self, number: u64, read: cairn_client::Result<Bytes>) -> Outcome<Bytes> {
+        let timeouts = &self.contents.timeouts_in_a_row;
+        match read {
+            Ok(bytes) => {
+                timeouts.store(0, Ordering::Relaxed);
+                self.has_served_data.store(true, Ordering::Relaxed);
+                Ok(bytes)
+            }
+            Err(ref error @ Error::DataLost { ref failure, .. })
+                if !failure.code.is_retryable()
+                    || timeouts.fetch_add(1, Ordering::Relaxed) < TIMEOUTS_IN_A_ROW_MAX =>
+            {
+                lock(&self.damage).insert(number, error.clone());
+                Err(Errno::EIO)
+            }
+            failed => self.check(number, failed),
+        }
+    }
+
+    /// Reads from the first entry.
+    async fn read_file(
+        &self,
+        entries: &[Entry],
+        offset: u64,
+        length: usize,
+    ) -> cairn_client::Result<Bytes> {
+        if is_small(&entries[0])
+            && let Some(whole) = self.read_small(entries).await
+        {
             let start = whole.len().min(offset as usize);
             return Ok(whole.slice(start..whole.len().min(start + length)));
         }
-        let open = || Arc::new(self.client.open_file_known(&page[index].attributes));
+        let known = &entries[0].attributes;
+        let open = || Arc::new(self.client.open_file_known(known));
         let file = lock(&self.contents.open)
-            .get_or_insert(number, open)
+            .get_or_insert(known.inode, open)
             .clone();
-        self.check(number, file.read(offset, length).await)
+        file.read(offset, length).await
+    }
+
+    async fn read_pieces(
+        &self,
+        number: u64,
+        pieces: Vec<(u64, usize)>,
+    ) -> cairn_client::Result<Bytes> {
+        let (file, mut bytes) = (self.client.open_file(self.inode(number)).await?, Vec::new());
+        for (offset, length) in pieces {
+            bytes.extend_from_slice(&file.read(offset, length).await?);
+        }
+        Ok(bytes.into())
     }
 
     /// The contents of the first entry. After `None` the caller reads it alone, and learns any cause.

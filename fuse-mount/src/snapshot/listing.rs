@@ -3,9 +3,14 @@
 use std::sync::atomic::Ordering;
 
 use cairn_client::{Error, ErrorCode, Subject};
+use futures::future::try_join_all;
 
-use super::{Entry, Page, SnapshotFs, TOP, lock};
+use super::backup::{BackupFiles, MOVED};
+use super::{Entry, Page, SnapshotFs, lock};
 use crate::errno::Outcome;
+
+/// Each moved inode costs a request.
+const MOVED_PER_PAGE: usize = 64;
 
 /// The page of a directory that a handle has read last.
 #[derive(Clone, Debug)]
@@ -59,6 +64,13 @@ impl SnapshotFs {
     }
 
     async fn fetch(&self, number: u64, first: usize, after: Vec<u8>) -> Outcome<Cursor> {
+        if let Some(backup) = self.backup.as_ref().filter(|_| number == MOVED) {
+            return self.fetch_moved(backup, first, &after).await;
+        }
+        let mut entries = match after.is_empty() {
+            true => self.added_entries(number),
+            false => Vec::new(),
+        };
         let marked = self.check(
             number,
             self.client.list_marked(self.inode(number), after).await,
@@ -68,30 +80,36 @@ impl SnapshotFs {
             .last()
             .filter(|_| marked.listing.more)
             .map(|it| it.name.clone());
-        let inodes = Vec::from_iter(listed.iter().map(|it| it.inode));
-        let states = self.check(number, self.client.internal().hidden_states(&inodes).await)?;
-        let mut entries = Vec::from_iter(
-            self.manifest_entry()
-                .filter(|_| (number, first) == (TOP, 0)),
-        );
-        for ((entry, hidden), may_have_xattrs) in
-            listed.into_iter().zip(states).zip(marked.has_xattrs)
-        {
-            if self.is_manifest(number, &entry.name) {
-                continue;
-            }
+        for (entry, may_have_xattrs) in listed.into_iter().zip(marked.has_xattrs) {
             let attributes = self.check(number, entry.attributes.ok_or_else(denied))?;
-            entries.push(Entry {
-                name: entry.name,
-                attributes,
-                hidden,
-                may_have_xattrs,
-            });
+            if !self.is_hidden(number, &entry.name, &attributes) {
+                entries.push(Entry {
+                    name: entry.name,
+                    attributes,
+                    may_have_xattrs,
+                });
+            }
         }
         Ok(Cursor {
             page: self.remember(entries),
             first,
             next,
+        })
+    }
+
+    async fn fetch_moved(
+        &self,
+        backup: &BackupFiles,
+        first: usize,
+        after: &[u8],
+    ) -> Outcome<Cursor> {
+        let inodes = backup.moved_after(after).take(MOVED_PER_PAGE);
+        let entries =
+            try_join_all(inodes.map(|it| self.describe(it, it.to_string().into()))).await?;
+        Ok(Cursor {
+            next: entries.last().map(|it| it.name.clone()),
+            page: self.remember(entries),
+            first,
         })
     }
 }

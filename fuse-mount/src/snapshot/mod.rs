@@ -1,34 +1,34 @@
 //! Serves one directory of a snapshot as a read-only file system, for backup programs (ADR 60).
 //!
 //! Nothing in it changes, so it needs no coherence. Files have their live inode numbers, which stay
-//! the same from one snapshot to the next, and their hidden state is listed as extended attributes.
-//! It remembers its first failure, because a program may skip a file and still exit with 0.
+//! the same from one snapshot to the next. It remembers its failures, because a program may skip a
+//! file and still exit with 0.
 
+mod backup;
 mod contents;
 mod listing;
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::num::NonZeroUsize;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
-use bytes::Bytes;
-use cairn_client::{Attributes, Error, ErrorCode, FileSystem, InodeId, InodeKind, Place};
-use cairn_daemon::Clock;
-use cairn_protocol::messages::backup_job::{HiddenState, MANIFEST_NAME, is_left_out};
+use cairn_client::{Attributes, Error, ErrorCode, FileSystem, InodeId, Place};
+use cairn_protocol::messages::backup_job::is_left_out;
 use cairn_protocol::snapshot::{in_slot, live_inode, slot};
 use lru::LruCache;
-use roaring::RoaringTreemap;
 
+pub use self::backup::BackupFiles;
+use self::backup::MOVED;
 use self::contents::Contents;
 use self::listing::Cursor;
 use crate::errno::{Errno, Outcome};
 
 /// FUSE requires this number for the top directory.
 const TOP: u64 = 1;
-/// The last live number, which no cluster reaches.
-const MANIFEST: u64 = (1 << 48) - 1;
-/// Most inodes whose place in a listing is kept. Others cost two requests.
+/// Linux fails a longer list of attribute names, and programs would fail with it.
+const XATTR_LIST_BYTES_MAX: usize = 64 << 10;
+/// Most inodes whose place in a listing is kept. Others cost a request.
 const ENTRIES_MAX: NonZeroUsize = NonZeroUsize::new(1 << 17).expect("it is not 0");
 
 /// An inode as a listing or a lookup has found it.
@@ -36,7 +36,6 @@ const ENTRIES_MAX: NonZeroUsize = NonZeroUsize::new(1 << 17).expect("it is not 0
 pub(crate) struct Entry {
     pub(crate) name: Vec<u8>,
     pub(crate) attributes: Attributes,
-    hidden: HiddenState,
     may_have_xattrs: bool,
 }
 
@@ -48,17 +47,16 @@ pub(crate) type Page = Arc<[Entry]>;
 pub struct SnapshotFs {
     client: FileSystem,
     top: Attributes,
-    manifest: Option<Bytes>,
-    /// The times of the manifest, by which a program sees that it has changed.
-    mounted_ns: u64,
+    backup: Option<BackupFiles>,
     /// By the kernel's numbers: a page, and the index in it.
     entries: Mutex<LruCache<u64, (Page, usize)>>,
     /// By directory handles.
     cursors: Mutex<HashMap<u64, Cursor>>,
     last_handle: AtomicU64,
     contents: Contents,
-    /// The files and directories whose extended attributes were listed, if there is a manifest.
-    examined: Mutex<RoaringTreemap>,
+    has_served_data: AtomicBool,
+    /// The files whose data could not be read, by their live inodes.
+    damage: Mutex<BTreeMap<u64, Error>>,
     failure: OnceLock<(InodeId, Error)>,
 }
 
@@ -67,43 +65,61 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl SnapshotFs {
-    /// `top` is a directory in a snapshot. `manifest` appears in it as a further file.
-    pub fn new(client: FileSystem, top: Attributes, manifest: Option<Bytes>) -> Self {
+    /// `top` is a directory in a snapshot.
+    pub fn new(client: FileSystem, top: Attributes, backup: Option<BackupFiles>) -> Self {
         Self {
             client,
             top,
-            manifest,
-            mounted_ns: Clock::system().now_ns(),
+            backup,
             entries: Mutex::new(LruCache::new(ENTRIES_MAX)),
             cursors: Mutex::default(),
             last_handle: AtomicU64::new(0),
             contents: Contents::default(),
-            examined: Mutex::default(),
+            has_served_data: AtomicBool::new(false),
+            damage: Mutex::default(),
             failure: OnceLock::new(),
         }
     }
 
-    /// The first request that has failed with `EIO`: its inode, and the cause.
+    /// The first failure that concerns more than one file's data: its inode, and the cause.
     pub fn failure(&self) -> Option<&(InodeId, Error)> {
         self.failure.get()
     }
 
-    /// The number of files and directories below the top, with the manifest, whose extended
-    /// attributes a program has listed. A program does that for each one that it stores faithfully.
-    pub fn examined_count(&self) -> u64 {
-        lock(&self.examined).len()
+    /// The files of a job whose data could not be read, by their live inodes.
+    pub fn damage(&self) -> BTreeMap<u64, Error> {
+        lock(&self.damage).clone()
+    }
+
+    /// Whether a program has read from any file of the snapshot.
+    pub fn has_served_data(&self) -> bool {
+        self.has_served_data.load(Ordering::Relaxed)
+    }
+
+    /// Whether a program has read from the index.
+    pub fn has_served_index(&self) -> bool {
+        let backup = self.backup.as_ref();
+        backup.is_some_and(|it| it.has_served_index.load(Ordering::Relaxed))
     }
 
     /// The first failure fails a job's run, so its program need not wait for further timeouts.
     fn check_not_doomed(&self) -> Outcome<()> {
-        match self.manifest.is_some() && self.failure.get().is_some() {
+        match self.backup.is_some() && self.failure.get().is_some() {
             true => Err(Errno::EIO),
             false => Ok(()),
         }
     }
 
-    fn is_manifest(&self, parent: u64, name: &[u8]) -> bool {
-        self.manifest.is_some() && (parent, name) == (TOP, MANIFEST_NAME.as_bytes())
+    /// The entries that a job adds to a directory.
+    fn added_entries(&self, directory: u64) -> Vec<Entry> {
+        let backup = self.backup.as_ref().filter(|_| directory == TOP);
+        backup.map(BackupFiles::entries).unwrap_or_default()
+    }
+
+    fn is_hidden(&self, parent: u64, name: &[u8], inode: &Attributes) -> bool {
+        self.backup
+            .as_ref()
+            .is_some_and(|it| it.hides(parent, name, inode))
     }
 
     /// The number by which the kernel knows an inode.
@@ -132,27 +148,6 @@ impl SnapshotFs {
         })
     }
 
-    fn manifest_entry(&self) -> Option<Entry> {
-        let size = self.manifest.as_ref()?.len() as u64;
-        let attributes = Attributes {
-            inode: MANIFEST,
-            kind: InodeKind::File.into(),
-            mode: 0o400,
-            nlink: 1,
-            size,
-            allocated: size,
-            atime_ns: self.mounted_ns,
-            mtime_ns: self.mounted_ns,
-            ctime_ns: self.mounted_ns,
-            ..Attributes::default()
-        };
-        Some(Entry {
-            name: MANIFEST_NAME.into(),
-            attributes,
-            ..Entry::default()
-        })
-    }
-
     fn remember(&self, entries: Vec<Entry>) -> Page {
         let (page, mut known) = (Page::from(entries), lock(&self.entries));
         for (index, entry) in page.iter().enumerate() {
@@ -166,23 +161,33 @@ impl SnapshotFs {
         let known = lock(&self.entries).get(&number).cloned();
         if let Some(known) = known {
             return Ok(known);
-        } else if let Some(own) = self.manifest_entry().filter(|_| number == MANIFEST) {
-            return Ok((self.remember(vec![own]), 0));
         }
-        let attributes = self.check(number, self.client.stat_link(self.inode(number)).await)?;
-        let hidden = self
-            .client
-            .internal()
-            .hidden_states(&[attributes.inode])
-            .await;
-        let hidden = self.check(number, hidden)?.pop().unwrap_or_default();
-        let entry = Entry {
-            name: Vec::new(),
-            attributes,
-            hidden,
-            may_have_xattrs: true,
+        let added = self
+            .added_entries(TOP)
+            .into_iter()
+            .find(|it| it.attributes.inode == number);
+        let entry = match added {
+            Some(entry) => entry,
+            None => self.describe(number, Vec::new()).await?,
         };
         Ok((self.remember(vec![entry]), 0))
+    }
+
+    /// An inode that no listing has described.
+    async fn describe(&self, number: u64, name: Vec<u8>) -> Outcome<Entry> {
+        let mut attributes = self.check(number, self.client.stat_link(self.inode(number)).await)?;
+        if let Some(size) = self
+            .backup
+            .as_ref()
+            .and_then(|it| it.size_without_holes(number))
+        {
+            (attributes.size, attributes.allocated) = (size, size);
+        }
+        Ok(Entry {
+            name,
+            attributes,
+            may_have_xattrs: true,
+        })
     }
 
     pub(crate) async fn attributes(&self, number: u64) -> Outcome<Attributes> {
@@ -192,8 +197,16 @@ impl SnapshotFs {
 
     pub(crate) async fn lookup(&self, parent: u64, name: &[u8]) -> Outcome<Attributes> {
         self.check_not_doomed()?;
-        if self.is_manifest(parent, name) {
-            return self.attributes(MANIFEST).await;
+        if let Some(added) = self
+            .added_entries(parent)
+            .into_iter()
+            .find(|it| it.name == name)
+        {
+            return Ok(added.attributes);
+        } else if let Some(backup) = self.backup.as_ref().filter(|_| parent == MOVED) {
+            return self
+                .attributes(backup.moved_inode(name).ok_or(Errno::ENOENT)?)
+                .await;
         }
         match self
             .client
@@ -205,6 +218,7 @@ impl SnapshotFs {
                 self.check(parent, self.client.stat(self.inode(parent)).await)?;
                 Err(Errno::ENOENT)
             }
+            Ok(found) if self.is_hidden(parent, name, &found) => Err(Errno::ENOENT),
             found => self.check(parent, found),
         }
     }
@@ -213,13 +227,6 @@ impl SnapshotFs {
     pub(crate) async fn list_xattrs(&self, number: u64, is_root: bool) -> Outcome<Vec<u8>> {
         let (page, index) = self.find(number).await?;
         let (entry, mut names) = (&page[index], Vec::new());
-        let is_counted = matches!(
-            entry.attributes.kind(),
-            InodeKind::File | InodeKind::Directory
-        );
-        if is_counted && number != TOP && self.manifest.is_some() {
-            lock(&self.examined).insert(number);
-        }
         if entry.may_have_xattrs || entry.attributes.has_acl {
             names = self.check(
                 number,
@@ -227,20 +234,19 @@ impl SnapshotFs {
             )?;
             names.retain(|it| !is_left_out(it));
         }
-        names.extend(entry.hidden.xattrs().map(|it| it.0.into()));
         names.retain(|it| is_root || !it.starts_with(b"trusted."));
-        Ok(names
-            .into_iter()
-            .flat_map(|it| it.into_iter().chain([0]))
-            .collect())
+        let mut list = Vec::new();
+        for name in names {
+            if list.len() + name.len() < XATTR_LIST_BYTES_MAX {
+                list.extend(name.into_iter().chain([0]));
+            }
+        }
+        Ok(list)
     }
 
     pub(crate) async fn get_xattr(&self, number: u64, name: &[u8]) -> Outcome<Vec<u8>> {
         let (page, index) = self.find(number).await?;
         let entry = &page[index];
-        if let Some((_, value)) = entry.hidden.xattrs().find(|it| it.0.as_bytes() == name) {
-            return Ok(value.to_vec());
-        }
         let may_exist = match name.starts_with(b"system.") {
             true => entry.attributes.has_acl && name.starts_with(b"system.posix_acl_"),
             false => entry.may_have_xattrs && !is_left_out(name),

@@ -1,6 +1,8 @@
 //! What `dfs backup` stores in a cluster, and what it adds to the files of a backup (ADR 60).
 //!
-//! Backups outlive clusters, so every later release must read these attributes.
+//! Backups outlive clusters, so every later release must read what this describes.
+
+use std::collections::BTreeMap;
 
 use prost::{DecodeError, Message};
 
@@ -10,18 +12,25 @@ use super::properties::InodeProperties;
 use super::quota::Quota;
 use super::storage::StoragePolicy;
 
-/// In a backup, an inode's [`ObjectState`].
-pub const OBJECT_XATTR: &str = "trusted.cairn.object";
-/// In a backup, an inode's [`InodeSettings`].
-pub const SETTINGS_XATTR: &str = "trusted.cairn.settings";
 /// With a job's name, the attribute of the root directory that holds its [`BackupJob`].
 pub const JOB_XATTR_PREFIX: &str = "trusted.cairn.backup.";
-/// The file that a backup adds to its top directory.
+/// The file with the index and the manifest, which a backup adds to its top directory.
 pub const MANIFEST_NAME: &str = ".cairn-backup.json";
+/// The directory beside it, in which each [`Moved`] inode has its number as its name.
+pub const MOVED_NAME: &str = ".cairn-backup.moved";
 /// Most inodes of one [`HiddenStateRequest`].
 pub const HIDDEN_STATES_MAX: usize = 1000;
 
-/// How a backup stores those [`InodeProperties`] that are not in its [`ObjectState`]. The cluster's
+/// The live inodes that a backup program cannot see under their own names. A file may have the offsets
+/// and lengths of its data, and is then shown without its holes.
+pub type Moved = BTreeMap<u64, Option<Vec<(u64, u64)>>>;
+
+/// Whether a backup uses this name in its top directory.
+pub fn is_reserved(name: &[u8]) -> bool {
+    name == MANIFEST_NAME.as_bytes() || name == MOVED_NAME.as_bytes()
+}
+
+/// How a namenode reports those [`InodeProperties`] that are not in its [`ObjectState`]. The cluster's
 /// defaults are left out.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct InodeSettings {
@@ -53,19 +62,19 @@ pub struct HiddenStateRequest {
     pub inodes: Vec<u64>,
 }
 
-/// The values of an inode's two attributes. An empty one is not listed.
+/// What an inode has beyond its attributes. A backup of 0.5.0 stores these two values.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct HiddenState {
-    /// Of [`OBJECT_XATTR`].
+    /// An encoded [`ObjectState`].
     #[prost(bytes = "vec", tag = "1")]
     pub object: Vec<u8>,
-    /// Of [`SETTINGS_XATTR`].
+    /// Encoded [`InodeSettings`].
     #[prost(bytes = "vec", tag = "2")]
     pub settings: Vec<u8>,
 }
 
 impl HiddenState {
-    /// The properties that the two attributes describe, with 0 for the cluster's defaults.
+    /// The properties that the two values describe, with 0 for the cluster's defaults.
     pub fn properties(&self) -> Result<InodeProperties, DecodeError> {
         let object = ObjectState::decode(&self.object[..])?;
         let settings = InodeSettings::decode(&self.settings[..])?;
@@ -80,15 +89,6 @@ impl HiddenState {
             btime_ns: object.btime_ns,
             is_complete: true,
         })
-    }
-
-    /// The names and values of the attributes that are listed.
-    pub fn xattrs(&self) -> impl Iterator<Item = (&'static str, &[u8])> {
-        let both = [
-            (OBJECT_XATTR, &self.object[..]),
-            (SETTINGS_XATTR, &self.settings[..]),
-        ];
-        both.into_iter().filter(|it| !it.1.is_empty())
     }
 }
 
@@ -118,7 +118,7 @@ pub struct BackupJob {
     /// What the last successful run has read.
     #[prost(message, optional, tag = "5")]
     pub last: Option<JobSnapshot>,
-    /// What a run is reading, or was reading when it was killed.
+    /// What a run is reading, or has left when it was killed.
     #[prost(message, optional, tag = "6")]
     pub pending: Option<JobSnapshot>,
     /// When a restored tree was last found equal to its backup.
@@ -127,6 +127,20 @@ pub struct BackupJob {
     /// The job has allowed snapshots of its directory, and disallows them when it ends.
     #[prost(bool, tag = "8")]
     pub has_allowed_snapshots: bool,
+    /// The last run that has failed.
+    #[prost(message, optional, tag = "9")]
+    pub failure: Option<FailedRun>,
+}
+
+/// A run that left no complete backup.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct FailedRun {
+    /// When it ended, or when it began if it was killed.
+    #[prost(uint64, tag = "1")]
+    pub time_ms: u64,
+    /// The beginning of its error message.
+    #[prost(string, tag = "2")]
+    pub cause: String,
 }
 
 /// The snapshot of one run.
@@ -144,6 +158,12 @@ pub struct JobSnapshot {
     /// The time of its contents.
     #[prost(uint64, tag = "4")]
     pub time_ms: u64,
+    /// The time that names the run, which grows from each to the next; 0 for a run of 0.5.0.
+    #[prost(uint64, tag = "5")]
+    pub run_ms: u64,
+    /// The run has read its index back from the program's storage.
+    #[prost(bool, tag = "6")]
+    pub is_confirmed: bool,
 }
 
 impl BackupJob {
@@ -159,26 +179,30 @@ impl BackupJob {
         used.any(|it| it.directory == directory && it.name.as_bytes() == name)
     }
 
+    /// When the run began that is in progress or was killed.
+    pub fn unfinished_ms(&self) -> Option<u64> {
+        let last_ms = self.last.as_ref().map_or(0, |it| it.run_ms);
+        self.pending
+            .as_ref()
+            .map(|it| it.run_ms)
+            .filter(|it| *it > last_ms)
+    }
+
     /// The time of the contents of its last backup.
     pub fn backup_ms(&self) -> Option<u64> {
         self.last.as_ref().map(|it| it.time_ms)
     }
 }
 
-/// Whether a stored attribute stays out of a backup. A mount could not restore the last two.
+/// Whether a stored attribute stays out of a backup: a job's record, and what belongs to one machine.
 pub fn is_left_out(name: &[u8]) -> bool {
-    let names = [
-        OBJECT_XATTR,
-        SETTINGS_XATTR,
-        "security.capability",
-        "security.selinux",
-    ];
-    name.starts_with(JOB_XATTR_PREFIX.as_bytes()) || names.iter().any(|it| it.as_bytes() == name)
+    name.starts_with(JOB_XATTR_PREFIX.as_bytes())
+        || matches!(name, b"security.capability" | b"security.selinux")
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{BackupJob, InodeSettings, JobSnapshot, Message, Quota, StoragePolicy};
+    use super::{BackupJob, FailedRun, InodeSettings, JobSnapshot, Message, Quota, StoragePolicy};
 
     #[test]
     fn the_stored_bytes_are_golden() {
@@ -200,6 +224,8 @@ mod tests {
             name: "s".into(),
             below: vec![3],
             time_ms: 4,
+            run_ms: 5,
+            is_confirmed: true,
         };
         let job = BackupJob {
             name: "j".into(),
@@ -210,9 +236,14 @@ mod tests {
             pending: Some(JobSnapshot::default()),
             verified_ms: 7,
             has_allowed_snapshots: false,
+            failure: Some(FailedRun {
+                time_ms: 1,
+                cause: "c".into(),
+            }),
         };
         let golden = b"\x0a\x01j\x12\x01\x02\x1a\x01\x03\x20\x04\
-            \x2a\x0a\x08\x01\x12\x01s\x1a\x01\x03\x20\x04\x32\x00\x38\x07";
+            \x2a\x0e\x08\x01\x12\x01s\x1a\x01\x03\x20\x04\x28\x05\x30\x01\x32\x00\x38\x07\
+            \x4a\x05\x08\x01\x12\x01c";
         assert_eq!(job.encode_to_vec(), golden);
     }
 }

@@ -2,6 +2,7 @@
 //! with the table in docs/reference/copies.md (ADR 69).
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use cairn_client::{
     AttributeChange, ClusterConfig, FileSystem, InodeProperties, Property, WriteOptions, XattrMode,
@@ -11,6 +12,7 @@ use cairn_protocol::messages::storage::StoragePolicy;
 
 use super::mounted::{can_mount, tool};
 use super::program::{Cluster, Finished, content};
+use super::tools::Tools;
 
 const OWNER: u32 = 4321;
 /// A copy shares at most 1,024 extents in one operation.
@@ -142,13 +144,46 @@ fn documented() -> BTreeMap<String, Vec<&'static str>> {
     rows.map(split).collect()
 }
 
+/// Returns the restore. Neither of the other programs carries an attribute.
+fn back_up_and_restore(cluster: &Cluster, work: &Path, job: &str, copy: &str) -> Finished {
+    let local = |name: &str| work.join(name).display().to_string();
+    let (stored, mounts, manifest) = (local(job), local("mounts"), local("index"));
+    tool("mkdir", &["-m", "777", &stored]).ok();
+    let dfs = |line: String| cluster.run(line.split(' ').collect::<Vec<_>>());
+    let run = format!("backup run {job} /source --mounts {mounts}");
+    let restore = format!("backup restore --manifest {manifest} {copy} --mounts {mounts} --");
+    match job {
+        "backup" => {
+            dfs(format!("{run} --tar {stored}")).ok();
+            dfs(format!(
+                "backup restore {job} {copy} --mounts {mounts} --tar {stored}"
+            ))
+        }
+        "backup-by-rclone" => {
+            let rclone = "rclone --config /dev/null copy";
+            dfs(format!("{run} -- {rclone} . {stored}")).ok();
+            tool("cp", &[&format!("{stored}/.cairn-backup.json"), &manifest]).ok();
+            dfs(format!("{restore} {rclone} {stored} ."))
+        }
+        _ => {
+            tool("chmod", &["711", &local("")]).ok();
+            let may_read = "--inh-caps +dac_read_search --ambient-caps +dac_read_search";
+            let user = format!("setpriv --reuid 2001 --regid 2001 --clear-groups {may_read}");
+            let archive = format!("{stored}/tar");
+            dfs(format!("{run} -- {user} tar -cf {archive} .")).ok();
+            let index = tool("tar", &["-xOf", &archive, "./.cairn-backup.json"]).ok();
+            std::fs::write(&manifest, index).expect("a copy of the index");
+            dfs(format!("{restore} tar -xf {archive}"))
+        }
+    }
+}
+
 #[tokio::test]
 async fn each_copier_keeps_reports_or_leaves_out_each_property_as_the_manual_says() {
     if !rustix::process::geteuid().is_root() || !can_mount() {
         return;
     }
     let work = tempfile::tempdir().unwrap();
-    let local = |name: &str| work.path().join(name).display().to_string();
     let cluster = Cluster::up(&work, &[]).with_superuser();
     // Otherwise the leader would merge the extents.
     cluster.run(["admin", "pause"]).ok();
@@ -163,7 +198,14 @@ async fn each_copier_keeps_reports_or_leaves_out_each_property_as_the_manual_say
     assert_eq!(table.len(), Property::all().count());
     // Only the superuser may run a mirror or a backup.
     let of_owner = [(OWNER, "cp"), (OWNER, "sync"), (OWNER, "snapshot")];
-    for (uid, copier) in COLUMNS.map(|it| (0, it)).into_iter().chain(of_owner) {
+    let mut programs = vec![(0, "backup-without-root")];
+    programs.extend(Tools::with(&["rclone"]).map(|_| (0, "backup-by-rclone")));
+    for (uid, copier) in COLUMNS
+        .map(|it| (0, it))
+        .into_iter()
+        .chain(programs)
+        .chain(of_owner)
+    {
         let user = uid.to_string();
         let copy = match (uid, copier) {
             (OWNER, "snapshot") => "/source".to_owned(),
@@ -193,32 +235,12 @@ async fn each_copier_keeps_reports_or_leaves_out_each_property_as_the_manual_say
                 dfs(&["mirror", "init", "cairn:/source", &target]).ok();
                 dfs(&["mirror", "run", "cairn:/source", &target])
             }
-            _ => {
-                let (archive, mounts, manifest) = (local("tar"), local("mounts"), local("json"));
-                let tar = [
-                    "--",
-                    "tar",
-                    "--xattrs",
-                    "--xattrs-include=*",
-                    "--numeric-owner",
-                ];
-                let store = ["backup", "run", "job", "/source", "--mounts", &mounts];
-                dfs(&[&store[..], &tar, &["-cf", &archive, "."]].concat()).ok();
-                let text = tool("tar", &["-xOf", &archive, "./.cairn-backup.json"]).ok();
-                std::fs::write(&manifest, text).unwrap();
-                let restore = [
-                    "backup",
-                    "restore",
-                    "--manifest",
-                    &manifest,
-                    &copy,
-                    "--mounts",
-                    &mounts,
-                ];
-                dfs(&[&restore[..], &tar, &["-xpf", &archive]].concat())
-            }
+            _ => back_up_and_restore(&cluster, work.path(), copier, &copy),
         };
-        let column = COLUMNS.iter().position(|it| *it == copier).unwrap();
+        let column = COLUMNS
+            .iter()
+            .position(|it| copier.starts_with(it))
+            .unwrap();
         let mut is_any_reported = false;
         for property in Property::all() {
             let expected = match (table[&property.name().to_lowercase()][column], uid) {

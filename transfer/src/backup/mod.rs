@@ -1,23 +1,32 @@
-//! Gives a backup program a faithful source and target, and checks its work (ADR 60). The caller
-//! mounts the tree and runs the program. All of this needs the superuser.
+//! Describes a snapshot in an index, and restores a tree from that index and the bytes that a backup
+//! program has kept (ADR 60). The caller mounts the tree and runs the program. All of this needs the
+//! superuser.
 //!
 //! ```text
-//! job       the record and the snapshots of a job     survey    describes a snapshot
-//! manifest  what a backup adds to its files           tally     walks and counts a tree
-//! restore   stages and publishes a restored tree      names     its owners
-//! state     its hidden state and its rules            verify    compares it with the snapshot
+//! job      the record and the snapshots of a job    walk      visits a tree in the order of an index
+//! index/   the format, its writer and its reader    survey    writes the index of a tree
+//! restore/ checks, builds and publishes a tree      verify    compares a tree with an index
+//! names    carries owners by their names            format_1/ gives a backup of 0.5.0 an index
+//! checksums  of files, with as few reads as possible
 //! ```
 
+mod checksums;
+mod format_1;
+mod index;
 mod job;
-mod manifest;
 mod names;
 mod restore;
-mod state;
 mod survey;
-mod tally;
 mod verify;
+mod walk;
 
-pub use job::{Backup, parse_name, remove};
-pub use manifest::{MANIFEST_BYTES_MAX, Manifest};
+pub use index::{Description, Index, temporary_file};
+pub use job::{Backup, parse_name, record_failure, remove};
 pub use restore::Restore;
+pub use survey::Survey;
 pub use verify::verify;
+
+pub use crate::mirror::{parse_time, time_text};
+
+/// Requests that one step may have in flight.
+const REQUESTS_MAX: usize = 64;

@@ -9,8 +9,9 @@ use cairn_protocol::messages::binding::{
     BoundIdentity, ListBindingsReply, ListBindingsRequest, SetBindingReply, SetBindingRequest,
 };
 use cairn_protocol::messages::names::NameKind;
+use cairn_protocol::names::is_table_id;
 
-use super::manifest::{Manifest, Name};
+use super::index::{Entry, Manifest, Name};
 use crate::observer::Observer;
 use crate::owners::{GROUP_MARK, IdKind, Owners, SourceIds};
 
@@ -67,10 +68,28 @@ pub(super) async fn describe(
 /// The ids of this cluster for those of a backup.
 #[derive(Default)]
 pub(super) struct Translation {
-    pub(super) users: HashMap<u32, u32>,
-    pub(super) groups: HashMap<u32, u32>,
+    users: HashMap<u32, u32>,
+    groups: HashMap<u32, u32>,
     /// The ids that stand for retired ones. They are retired too when the restore is complete.
     pub(super) placeholders: Vec<u32>,
+}
+
+impl Translation {
+    /// Fails for an id of a name table that has no translation: here it may mean another user.
+    pub(super) fn apply(&self, entry: &mut Entry) -> Result<()> {
+        let mut unknown = None;
+        entry.map_ids(|kind, id| {
+            // A user can put the id of a group into an ACL's entry for a user.
+            let as_user = self.users.get(&id).filter(|_| kind == IdKind::User);
+            let own = as_user.or(self.groups.get(&id)).copied();
+            unknown = unknown.or((is_table_id(id) && own.is_none()).then_some(id));
+            own.unwrap_or(id)
+        });
+        match unknown {
+            Some(id) => bail!("the backup does not say whose id {id} is"),
+            None => Ok(()),
+        }
+    }
 }
 
 /// Fails if a name belongs to another person here. Returns the users who are not bound yet.

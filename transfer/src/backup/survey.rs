@@ -1,24 +1,27 @@
-//! Walks a snapshot and writes its manifest. It reads no file data.
+//! Writes the index of a tree, and decides which names a backup program sees in another place.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
-use cairn_client::{Attributes, FileSystem, InodeId, InodeKind};
-use cairn_protocol::acl::{self, Tag};
-use cairn_protocol::messages::backup_job::{
-    BackupJob, HiddenState, InodeSettings, JOB_XATTR_PREFIX,
-};
+use cairn_client::{Attributes, FileSystem, InodeKind};
+use cairn_protocol::messages::backup_job::{MOVED_NAME, Moved, is_reserved};
 use cairn_protocol::messages::expiry::ExpiryPolicy;
-use cairn_protocol::messages::object_state::ObjectState;
 use cairn_protocol::names::is_table_id;
-use cairn_protocol::snapshot::live_inode;
-use futures::{StreamExt, TryStreamExt, stream};
 use prost::Message;
 
-use super::manifest::{Directory, Manifest, Text, Top};
+use super::checksums::Checksums;
+use super::index::{Entry, Index, Manifest, Text, Writer, below, split};
 use super::names;
-use super::tally::{Found, Pages, REQUESTS_MAX, Totals};
-use crate::xattrs::{ACCESS_LIST, DEFAULT_LIST};
+use super::walk::{Found, Walk};
+
+/// A directory with a longer path is moved. Linux refuses paths of 4,096 bytes, and programs add their
+/// own directories to ours.
+const DIRECTORY_PATH_BYTES_MAX: usize = 2048;
+
+/// A file that is larger, and this many times as large as its data, is shown without its holes.
+/// Programs would read them all, and any user can make an exabyte of them.
+const SPARSE_BYTES_MAX: u64 = 4 << 30;
+const SPARSE_RATIO: u64 = 64;
 
 /// The settings that a snapshot does not keep, as they are now, by the inodes of their directories.
 struct LiveSettings {
@@ -46,117 +49,91 @@ impl LiveSettings {
         })
     }
 
-    fn describe(&self, found: &Found, hidden: &HiddenState) -> Result<Option<Directory>> {
-        let live = live_inode(found.attributes.inode);
+    fn add_to(&self, directory: &mut Entry, is_top: bool) {
         // The job itself has allowed snapshots of the top.
-        let is_own = |it: &(u32, u32)| !found.path.is_empty() || *it != (0, 0);
-        let directory = Directory {
-            path: Text::new(&found.path),
-            storage_policy: InodeSettings::decode(&hidden.settings[..])?
-                .storage_policy
-                .map(|it| it.encode_to_vec()),
-            snapshots: self.schedules.get(&live).copied().filter(is_own),
-            expiry: self.expiry.get(&live).cloned(),
-            bucket_policy: ObjectState::decode(&hidden.object[..])?
-                .policy
-                .map(|it| it.document),
-        };
-        let has_any = directory.storage_policy.is_some()
-            || directory.snapshots.is_some()
-            || directory.expiry.is_some()
-            || directory.bucket_policy.is_some();
-        Ok(has_any.then_some(directory))
+        let is_own = |it: &(u32, u32)| !is_top || *it != (0, 0);
+        directory.rules.snapshots = self.schedules.get(&directory.inode).copied().filter(is_own);
+        directory.rules.expiry = self.expiry.get(&directory.inode).cloned();
     }
 }
 
-/// The owner, the group, and the users and groups in the ACLs.
-async fn ids_of(fs: &FileSystem, found: &Found) -> Result<Vec<u32>> {
-    let mut ids = vec![found.attributes.uid, found.attributes.gid];
-    if found.attributes.has_acl {
-        for name in [ACCESS_LIST, DEFAULT_LIST] {
-            let value = super::state::find_xattr(fs, found.inode(), name).await?;
-            for entry in acl::decode(&value).unwrap_or_default() {
-                if let Tag::User(id) | Tag::NamedGroup(id) = entry.tag {
-                    ids.push(id);
-                }
+/// The offsets and lengths of a file's data.
+async fn data_ranges(fs: &FileSystem, file: &Found) -> Result<Vec<(u64, u64)>> {
+    let (mut ranges, mut end) = (Vec::<(u64, u64)>::new(), 0);
+    loop {
+        let rest = file.attributes.size.saturating_sub(end);
+        let page = fs.extents(file.inode(), end, rest).await?;
+        for extent in page.extents.iter().map(|it| &it.extent) {
+            match ranges.last_mut().filter(|_| extent.offset_in_file == end) {
+                Some((_, length)) => *length += extent.length,
+                None => ranges.push((extent.offset_in_file, extent.length)),
             }
+            end = extent.offset_in_file + extent.length;
+        }
+        if !page.more {
+            return Ok(ranges);
         }
     }
-    Ok(ids)
 }
 
-async fn describe_top(fs: &FileSystem, top: &Attributes) -> Result<Top> {
-    let (inode, mut xattrs) = (InodeId(top.inode), Vec::new());
-    for name in fs.list_xattrs(inode, false).await? {
-        if !name.starts_with(JOB_XATTR_PREFIX.as_bytes()) {
-            xattrs.push((
-                Text::new(&name),
-                Text::new(&fs.get_xattr(inode, name, false).await?),
-            ));
-        }
-    }
-    for state in fs.internal().hidden_states(&[top.inode]).await? {
-        xattrs.extend(
-            state
-                .xattrs()
-                .map(|(name, value)| (Text::new(name.as_bytes()), Text::new(value))),
-        );
-    }
-    Ok(Top {
-        mode: top.mode,
-        uid: top.uid,
-        gid: top.gid,
-        mtime_ns: top.mtime_ns,
-        xattrs,
-    })
+/// The description of a tree.
+pub struct Survey {
+    /// Every name.
+    pub index: Index,
+    /// What the mount must show in another place.
+    pub moved: Moved,
+    /// Whether any file has data.
+    pub has_data: bool,
+    /// The live inodes of the files that have no checksum, because they cannot be read.
+    pub unreadable: BTreeSet<u64>,
 }
 
-/// Also returns the number of distinct files and directories below the top.
+/// Lists every name below `top`. The names of the owners are added to `manifest`.
 pub(super) async fn survey(
     fs: &FileSystem,
-    job: &BackupJob,
+    checksums: &Checksums,
     top: &Attributes,
-    time_ms: u64,
-) -> Result<(Manifest, u64)> {
-    let (live, mut pages) = (LiveSettings::read(fs).await?, Pages::new(fs, top.inode));
-    let (mut totals, mut allocated_bytes) = (Totals::default(), 0);
-    let (mut ids, mut directories) = (BTreeSet::new(), Vec::new());
-    let (mut count, mut linked) = (0, BTreeSet::new());
-    let mut next = Some(vec![Found::top(top.clone())]);
-    while let Some(page) = next {
-        let inodes = Vec::from_iter(page.iter().map(|it| it.attributes.inode));
-        for (found, hidden) in page.iter().zip(fs.internal().hidden_states(&inodes).await?) {
-            let inode = &found.attributes;
-            if !found.path.is_empty() {
-                totals.add(inode, &hidden);
-                count += u64::from(match inode.kind() {
-                    InodeKind::File => inode.nlink == 1 || linked.insert(inode.inode),
-                    kind => kind == InodeKind::Directory,
-                });
-            }
-            match inode.kind() {
-                InodeKind::Directory => directories.extend(live.describe(found, &hidden)?),
-                _ => allocated_bytes += inode.allocated / u64::from(inode.nlink.max(1)),
-            }
+    mut manifest: Manifest,
+) -> Result<Survey> {
+    let (live, mut walk) = (
+        LiveSettings::read(fs).await?,
+        Walk::new(fs, checksums, top).await?,
+    );
+    let (mut writer, mut moved) = (Writer::new()?, Moved::default());
+    let (mut ids, mut unreadable, mut has_data) = (BTreeSet::new(), BTreeSet::new(), false);
+    // Where the program sees each directory above the current name.
+    let mut places: Vec<Vec<u8>> = Vec::new();
+    while let Some(found) = walk.next().await? {
+        let mut entry = Entry::describe(manifest.path.bytes(), &found)?;
+        places.truncate(found.depth);
+        let above = places.last().map_or(&[][..], Vec::as_slice);
+        entry.path = Text::new(&below(above, split(&found.path).1));
+        if entry.size > SPARSE_BYTES_MAX && entry.size / SPARSE_RATIO > found.attributes.allocated {
+            entry.ranges = Some(data_ranges(fs, &found).await?);
         }
-        let mut used = stream::iter(&page)
-            .map(|it| ids_of(fs, it))
-            .buffer_unordered(REQUESTS_MAX);
-        while let Some(own) = used.try_next().await? {
-            ids.extend(own.into_iter().filter(|it| is_table_id(*it)));
+        let is_deep = entry.is_directory() && entry.path.bytes().len() > DIRECTORY_PATH_BYTES_MAX;
+        if is_deep || entry.ranges.is_some() || is_reserved(entry.path.bytes()) {
+            entry.stored = Some(Text::Utf8(format!("{MOVED_NAME}/{}", entry.inode)));
+            moved.insert(entry.inode, entry.ranges.clone());
         }
-        next = pages.next().await?;
+        if entry.is_directory() {
+            live.add_to(&mut entry, found.depth == 0);
+            places.push(entry.place().to_vec());
+        } else if entry.kind == InodeKind::File && entry.crc32c.is_none() {
+            unreadable.insert(entry.inode);
+        }
+        has_data |= entry.size > entry.hole_bytes;
+        writer.push(&entry)?;
+        entry.map_ids(|_, id| {
+            ids.extend(is_table_id(id).then_some(id));
+            id
+        });
     }
-    let manifest = Manifest {
-        job: job.name.clone(),
-        cluster: fs.cluster_id(),
-        path: Text::new(&job.path),
-        time_ms,
-        totals,
-        allocated_bytes,
-        top: describe_top(fs, top).await?,
-        names: names::describe(fs, ids).await?,
-        directories,
-    };
-    Ok((manifest, count))
+    manifest.names = names::describe(fs, ids).await?;
+    Ok(Survey {
+        index: writer.finish(manifest)?,
+        moved,
+        has_data,
+        unreadable,
+    })
 }

@@ -16,8 +16,6 @@ use crate::tree::Entry;
 pub(crate) struct Sides {
     pub(crate) source: Side,
     pub(crate) target: Side,
-    /// A restore leaves the policies of buckets out.
-    pub(crate) ignores_policies: bool,
     /// The base was made without object records, so unchanged files need them too.
     pub(crate) backfills: bool,
     /// What HDFS clients of the source see in a file without a block size.
@@ -96,7 +94,7 @@ pub(super) async fn carry(
         (CORS_XATTR, new.cors, old.cors),
         (POLICY_XATTR, new.policy, old.policy),
     ] {
-        if (is_rollback && wanted == current) || (sides.ignores_policies && name == POLICY_XATTR) {
+        if is_rollback && wanted == current {
             continue;
         }
         if let Some(setting) = wanted {

@@ -3,7 +3,6 @@
 use anyhow::{Result, anyhow};
 use cairn_client::{AttributeChange, Attributes, ErrorCode, InodeKind, InodeProperties};
 use cairn_protocol::acl::{self, Tag};
-use cairn_protocol::messages::backup_job::is_left_out;
 
 use super::properties;
 use super::walk::Visit;
@@ -49,7 +48,6 @@ impl Wanted {
             true => in_source(visit.source.xattrs(&source).await)?,
             false => Xattrs::new(),
         };
-        xattrs.retain(|name, _| !(visit.run.options.compares_backup && is_left_out(name)));
         let mut wanted = Self {
             properties: properties::of_source(visit, &source).await?,
             source,
@@ -288,7 +286,6 @@ impl Wanted {
         }
         let mut xattrs = existing(visit.target.as_deref())?.xattrs(entry).await?;
         xattrs.retain(|name, _| is_acl(name) || (is_exact && is_managed(&run.owners, name)));
-        xattrs.retain(|name, _| !(run.options.compares_backup && is_left_out(name)));
         Ok(xattrs)
     }
 

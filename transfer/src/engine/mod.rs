@@ -90,8 +90,6 @@ pub struct Options {
     pub stays_on_file_system: bool,
     /// Names that it neither copies nor deletes.
     pub excludes: Excludes,
-    /// Ignore the sockets and the extended attributes that a backup leaves out.
-    pub compares_backup: bool,
     /// Bytes per second.
     pub bandwidth: Option<u64>,
     /// For the missing directories above the target.

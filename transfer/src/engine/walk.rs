@@ -263,7 +263,6 @@ impl Visit {
             options
                 .excludes
                 .contains(&it.path, it.source.is_directory())
-                || (options.compares_backup && it.source.attributes.kind() == InodeKind::Socket)
         };
         if is_excluded(&item) {
             return Ok(None);

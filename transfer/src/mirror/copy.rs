@@ -180,7 +180,6 @@ impl<'a> Transfer<'a> {
         let sides = Sides {
             source: side(source),
             target: side(target),
-            ignores_policies: false,
             backfills: self.backfills(),
             default_block_size: source.fs.settings().chunk_size,
         };

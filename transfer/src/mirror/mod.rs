@@ -17,4 +17,5 @@ pub mod round;
 mod rules;
 pub mod site;
 pub mod switch;
-pub(crate) use site::{time_in, time_text};
+pub(crate) use site::time_in;
+pub use site::{parse_time, time_text};

@@ -199,7 +199,8 @@ impl Site {
 }
 
 /// A time for the name of a snapshot.
-pub(crate) fn time_text(ms: u64) -> String {
+/// A time as the names of snapshots and backups have it.
+pub fn time_text(ms: u64) -> String {
     let time = Timestamp::from_millisecond(ms.cast_signed()).unwrap_or_default();
     time.strftime(TIME_FORMAT).to_string()
 }
@@ -220,7 +221,11 @@ pub(super) fn has_objects(snapshot: &SnapshotInfo) -> bool {
 
 /// The time in the name of a snapshot.
 pub(crate) fn time_in(name: &[u8]) -> Option<u64> {
-    let text = name.split(|&byte| byte == b'-').nth(2)?;
+    parse_time(name.split(|&byte| byte == b'-').nth(2)?)
+}
+
+/// The inverse of [`time_text`].
+pub fn parse_time(text: &[u8]) -> Option<u64> {
     let time = DateTime::strptime(TIME_FORMAT, text)
         .ok()?
         .to_zoned(TimeZone::UTC)

@@ -1,16 +1,16 @@
-//! Runs the user's program, and reserves the mount point in which it runs.
+//! A backup program of the operator's choice, and the mount point in which a program runs.
 
 use std::ffi::OsString;
 use std::fs::{DirBuilder, File, TryLockError};
 use std::os::unix::fs::DirBuilderExt;
-use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 use cairn_fuse_mount::{MountConfig, check_mountpoint};
 use clap::Args;
-use rustix::process::{Pid, Signal, kill_process};
-use tokio::process::{Child, Command};
+use tokio::process::Command;
+
+use super::process::{self, Exit};
 
 #[derive(Debug, Args)]
 pub(super) struct Program {
@@ -22,21 +22,15 @@ pub(super) struct Program {
         default_value = "/run/cairn-backup"
     )]
     mounts: PathBuf,
-    /// The program and its arguments, after `--`. The tree is its working directory, so name other
+    /// Another program and its arguments, after `--`. The tree is its working directory, so name other
     /// files by their absolute paths.
-    #[arg(last = true, required = true, value_name = "PROGRAM")]
+    #[arg(
+        last = true,
+        value_name = "PROGRAM",
+        required_unless_present = "storage",
+        conflicts_with = "storage"
+    )]
     words: Vec<OsString>,
-}
-
-/// Asks the program to end if this command is interrupted, so that it can release its own locks.
-struct Running(Child);
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        if let Some(pid) = self.0.id().and_then(|it| Pid::from_raw(it.cast_signed())) {
-            let _ = kill_process(pid, Signal::TERM);
-        }
-    }
 }
 
 impl Program {
@@ -70,9 +64,8 @@ impl Program {
         Ok((lock, config))
     }
 
-    /// Fails unless it exits with 0.
-    pub(super) async fn run_in(&self, directory: &Path) -> Result<()> {
-        let (name, mut program) = (self.words[0].display(), PathBuf::from(&self.words[0]));
+    pub(super) async fn run_in(&self, directory: &Path) -> Result<Exit> {
+        let mut program = PathBuf::from(&self.words[0]);
         // A relative path must not find a program among the users' files.
         if program.components().count() > 1 {
             program = std::path::absolute(program)?;
@@ -82,16 +75,6 @@ impl Program {
             .args(&self.words[1..])
             .current_dir(directory)
             .env("PWD", directory);
-        // The start waits for this process's own mount.
-        let child = tokio::task::block_in_place(|| command.spawn());
-        let status = Running(child.with_context(|| format!("start {name}"))?)
-            .0
-            .wait()
-            .await?;
-        match (status.code(), status.signal()) {
-            (Some(0), _) => Ok(()),
-            (Some(code), _) => bail!("{name} exited with status {code}"),
-            (None, signal) => bail!("{name} was killed by signal {}", signal.unwrap_or_default()),
-        }
+        process::run(&mut command).await
     }
 }

@@ -1,30 +1,64 @@
-//! `dfs backup restore`: runs the program in a mount that translates the backup's owners.
+//! `dfs backup restore`: runs the program in a private mount, and publishes what the index confirms.
 
-use std::ffi::OsStr;
+use std::ffi::OsString;
 use std::fs::File;
-use std::io::Read;
+use std::io::Write;
 use std::os::unix::ffi::OsStrExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
-use cairn_client::FileSystem;
-use cairn_fuse_mount::{AccessTimes, Mount, MountConfig, OwnerTranslation};
+use anyhow::{Context, Result, anyhow, bail, ensure};
+use cairn_fuse_mount::{AccessTimes, Mount, MountConfig};
 use cairn_protocol::checksum::crc32c;
-use cairn_transfer::backup::{MANIFEST_BYTES_MAX, Manifest, Restore};
+use cairn_transfer::backup::{self, Description, parse_name, temporary_file};
+use clap::Args;
 use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
+use super::process::Exit;
 use super::program::Program;
+use super::storage::{Storage, StorageChoice, Stored};
 use crate::cluster;
 use crate::global::Global;
 use crate::output::escape;
 use crate::progress::{Console, Format};
+use crate::session::{Session, complain, told};
 
 /// How long processes that the program has left may keep the mount.
 const UNMOUNT_TIMEOUT: Duration = Duration::from_secs(60);
 const UNMOUNT_POLL: Duration = Duration::from_millis(20);
+
+#[derive(Debug, Args)]
+#[command(
+    override_usage = "dfs backup restore [OPTIONS] <JOB> <PATH> <--restic|--tar <DIR>>\n       \
+    dfs backup restore [OPTIONS] --manifest <FILE> <PATH> -- <PROGRAM>..."
+)]
+pub(super) struct Restore {
+    /// The job, unless --manifest is given, and the directory that stands for the top of its backup.
+    /// What is restored must not exist there, or be an empty directory.
+    #[arg(value_name = "[JOB] PATH", required = true, num_args = 1..=2)]
+    operands: Vec<OsString>,
+    #[command(flatten)]
+    storage: StorageChoice,
+    /// Restore this backup instead of the newest complete one: its time, the id of restic's
+    /// snapshot, or the name of the archive.
+    #[arg(long, value_name = "BACKUP", requires = "storage")]
+    from: Option<String>,
+    /// Restore only this file or directory of the backup, to the same place below PATH. Repeatable.
+    #[arg(long, value_name = "PART")]
+    only: Vec<OsString>,
+    /// With PROGRAM, a local copy of the backup's file .cairn-backup.json.
+    #[arg(
+        long,
+        value_name = "FILE",
+        required_unless_present = "storage",
+        conflicts_with = "storage"
+    )]
+    manifest: Option<PathBuf>,
+    #[command(flatten)]
+    program: Program,
+}
 
 /// Unmounts if this command is interrupted.
 struct Mounted(Option<Mount>);
@@ -37,82 +71,111 @@ impl Drop for Mounted {
     }
 }
 
-fn read_manifest(path: &Path) -> Result<Manifest> {
-    let mut bytes = Vec::new();
-    File::open(path)?
-        .take(MANIFEST_BYTES_MAX + 1)
-        .read_to_end(&mut bytes)?;
-    Manifest::decode(&bytes)
+/// Reads a copy of the file, which may be a pipe, or change meanwhile.
+pub(super) fn read_manifest(path: &Path) -> Result<Description> {
+    let read = || {
+        let mut copy = temporary_file()?;
+        std::io::copy(&mut File::open(path)?, &mut copy)?;
+        Description::read(copy)
+    };
+    read().with_context(|| path.display().to_string())
 }
 
-pub(super) async fn restore(
-    (fs, global): (&FileSystem, &Global),
-    manifest: &Path,
-    path: &[u8],
-    program: &Program,
-) -> Result<()> {
-    let manifest = read_manifest(manifest).with_context(|| manifest.display().to_string())?;
-    let (shown, console) = (escape(path), Console::new(true, Format::Silent));
-    // No job's name starts with an underscore.
-    let name = format!("_restore-{:08x}", crc32c(path));
-    let (_lock, mut config) = program.reserve(&name, &format!("a restore to {shown}"))?;
-    let restore = Restore::begin(fs, manifest, path, console).await?;
-    let ((users, groups), directory) = (restore.ids(), restore.directory());
-    (config.owners, config.access_times) =
-        (Some(OwnerTranslation { users, groups }), AccessTimes::Off);
-    let restored = async {
-        if !restore.is_published() {
-            write(global, config, &restore, program).await?;
-        }
-        restore.finish().await
-    };
-    let failed = || {
-        format!(
-            "the restore is incomplete, and its files wait in {}",
-            escape(&directory)
-        )
-    };
-    let is_whole = restored.await.with_context(failed)?;
-    ensure!(
-        is_whole,
-        "{shown} has all its files, but lacks the settings above"
-    );
-    Ok(())
-}
+type Origin = Option<(Box<dyn Storage>, Stored)>;
 
-/// Succeeds only if everything that the program has written is stored.
-async fn write(
-    global: &Global,
-    config: MountConfig,
-    restore: &Restore,
-    program: &Program,
-) -> Result<()> {
-    let (client, runtime) = (
-        cluster::connect(global, "dfs backup restore", |_| {}).await?,
-        Handle::current(),
-    );
-    restore.admit(&client).await?;
-    let (top, directory) = (config.mountpoint.clone(), restore.directory());
-    let mut mounted = Mounted(Some(
-        spawn_blocking(move || Mount::start(client, config, runtime)).await??,
-    ));
-    let exited = program
-        .run_in(&top.join(OsStr::from_bytes(&directory[1..])))
-        .await;
-    // An fsync of the top reports every write that has failed after its close.
-    let synced = spawn_blocking(move || File::open(top)?.sync_all()).await?;
-    let mount = mounted.0.take().expect("only the drop takes it otherwise");
-    tokio::task::block_in_place(|| mount.detach())?;
-    let ended = timeout(UNMOUNT_TIMEOUT, async {
-        while !mount.has_ended() {
-            sleep(UNMOUNT_POLL).await;
+impl Restore {
+    /// The backup's description, where it is stored unless a program of the operator's knows that, and the target.
+    async fn find(&self) -> Result<(Description, Origin, &OsString)> {
+        match (&self.operands[..], &self.manifest) {
+            ([path], Some(manifest)) => Ok((read_manifest(manifest)?, None, path)),
+            ([job, path], None) => {
+                let job = parse_name(&job.to_string_lossy()).map_err(|it| anyhow!(it))?;
+                let (storage, stored, description) =
+                    self.storage.fetch(&job, self.from.as_deref()).await?;
+                Ok((description, Some((storage, stored)), path))
+            }
+            (_, Some(_)) => bail!("with --manifest, name only the directory to restore into"),
+            (_, None) => bail!("name the job, and then the directory to restore into"),
         }
-    });
-    ended
-        .await
-        .ok()
-        .context("a process that the program has started still uses the mount")?;
-    let finished = mount.finish().await;
-    synced.context("store the restored files")?;
-    exited.and(finished)
+    }
+
+    pub(super) async fn run(self, session: &mut Session, global: &Global) -> Result<()> {
+        let (description, origin, path) = self.find().await?;
+        let (path, summary) = (session.path(path)?, description.summary());
+        let (shown, console) = (escape(&path), Console::new(true, Format::Silent));
+        // No job's name starts with an underscore.
+        let name = format!("_restore-{:08x}", crc32c(&path));
+        let (_lock, config) = self
+            .program
+            .reserve(&name, &format!("a restore to {shown}"))?;
+        let only = Vec::from_iter(self.only.iter().map(|it| it.as_bytes().to_vec()));
+        let restore =
+            backup::Restore::begin(&session.fs, description, (&path, &only), console).await?;
+        let private = escape(restore.private_directory());
+        let restored = async {
+            if restore.needs_program() {
+                let exit = self.write(global, config, &restore, &origin).await?;
+                match exit.check() {
+                    Err(error) if restore.has_index() && !exit.was_killed() => {
+                        complain(format!(
+                            "{}; the index decides what is restored",
+                            told(&error)
+                        ));
+                    }
+                    checked => checked?,
+                }
+            }
+            restore.finish().await
+        };
+        let failed = || format!("the restore is incomplete, and its files wait in {private}");
+        let fault_count = restored.await.with_context(failed)?;
+        ensure!(
+            fault_count == 0,
+            "{shown} is restored from {summary}, except for what is named above (faults: {fault_count}); \
+             --only restores a missing path from this or another backup"
+        );
+        if origin.is_some() {
+            writeln!(session.out, "restored {shown} from {summary}")?;
+        }
+        Ok(())
+    }
+
+    /// Runs the program. Succeeds only if everything that it has written is stored.
+    async fn write(
+        &self,
+        global: &Global,
+        mut config: MountConfig,
+        restore: &backup::Restore,
+        origin: &Origin,
+    ) -> Result<Exit> {
+        let client = cluster::connect(global, "dfs backup restore", |_| {}).await?;
+        let resumes = origin.as_ref().is_none_or(|it| it.0.resumes());
+        let (top, runtime) = (config.mountpoint.clone(), Handle::current());
+        let directory = top.join(restore.admit(&client, resumes).await?);
+        config.directory = Some(restore.private_directory().to_vec());
+        config.access_times = AccessTimes::Off;
+        let mut mounted = Mounted(Some(
+            spawn_blocking(move || Mount::start(client, config, runtime)).await??,
+        ));
+        let exit = match origin {
+            Some((storage, stored)) => storage.extract(stored, restore.members(), &directory).await,
+            None => self.program.run_in(&directory).await,
+        };
+        // An fsync of the top reports every write that has failed after its close.
+        let synced = spawn_blocking(move || File::open(top)?.sync_all()).await?;
+        let mount = mounted.0.take().expect("only the drop takes it otherwise");
+        tokio::task::block_in_place(|| mount.detach())?;
+        let ended = timeout(UNMOUNT_TIMEOUT, async {
+            while !mount.has_ended() {
+                sleep(UNMOUNT_POLL).await;
+            }
+        });
+        ended
+            .await
+            .ok()
+            .context("a process that the program has started still uses the mount")?;
+        let finished = mount.finish().await;
+        synced.context("store the restored files")?;
+        finished.and(exit)
+    }
 }

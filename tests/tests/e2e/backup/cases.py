@@ -1,44 +1,45 @@
-"""Backups and restores. Usage: cases.py CASE, as root in an empty directory."""
+"""Backups and restores. Usage: cases.py CASE [ARGUMENT...], as root in an empty directory."""
 
+import hashlib
 import json
 import os
+import re
 import shlex
+import signal
 import stat
 import sys
 import urllib.request
+from pathlib import Path
 
-from cairn_rig import eventually, run, start
-from rig import ARCHIVE, DFS, ISSUER, MANIFEST, RESTIC, TAR, WORK, Cluster, differences, fill
+from cairn_rig import REPOSITORY, eventually, freeze, mount, run, start
+from drills import damage, drill  # noqa: F401
+from rig import (
+    ARCHIVE,
+    DFS,
+    ISSUER,
+    MANIFEST,
+    RESTIC,
+    STORAGE,
+    TAPE,
+    TAR,
+    WORK,
+    Cluster,
+    describe_objects,
+    differences,
+    fill,
+    load,
+)
 
 CREATE, EXTRACT = f"{TAR} -cf {ARCHIVE} .", f"{TAR} -xpf {ARCHIVE}"
-RESTORE = f"backup restore --manifest {MANIFEST}"
+RESTORE, ON_TAPE = f"backup restore --manifest {MANIFEST}", STORAGE["tar"]
 
 
 def shell(script):
     return f"sh -fc {shlex.quote(script)}"
 
 
-def crc32c(data):
-    value = 0xFFFFFFFF
-    for byte in data:
-        value ^= byte
-        for _ in range(8):
-            value = value >> 1 ^ 0x82F63B78 * (value & 1)
-    return value ^ 0xFFFFFFFF
-
-
 def manifest_of_tar():
     MANIFEST.write_text(run("tar", "-xOf", ARCHIVE, "./.cairn-backup.json").stdout)
-
-
-def manifest_of_restic():
-    MANIFEST.write_text(run(RESTIC, "dump", "latest", "/.cairn-backup.json").stdout)
-
-
-def load(dfs, path="data"):
-    """Copies a local tree into the cluster."""
-    fill(WORK / "original", dfs.ids("ada", "bob", group="team"))
-    run("rsync", "-aHAXS", "--numeric-ids", f"{WORK}/original/", dfs.top / path)
 
 
 def put_objects(s3):
@@ -67,21 +68,6 @@ def put_objects(s3):
     s3.put_bucket_policy(Bucket="web", Policy=json.dumps({"Version": "2012-10-17", "Statement": [statement]}))
 
 
-def describe_objects(s3):
-    def content(reply):
-        return {key: value for key, value in reply.items() if key != "ResponseMetadata"}
-
-    listed = s3.list_objects_v2(Bucket="web")["Contents"]
-    found = [s3.list_buckets()["Buckets"], listed, content(s3.get_bucket_cors(Bucket="web"))]
-    for key in (it["Key"] for it in listed):
-        reply = content(s3.get_object(Bucket="web", Key=key, ChecksumMode="ENABLED"))
-        found += [
-            reply | {"Body": reply["Body"].read()},
-            s3.get_object_tagging(Bucket="web", Key=key)["TagSet"],
-        ]
-    return found
-
-
 def read_anonymously(dfs):
     return run(
         "curl", "-s", "--cacert", dfs.env["CAIRN_CA"], f"{dfs.env['AWS_ENDPOINT_URL']}/web/parts"
@@ -94,7 +80,7 @@ def describe_settings(dfs):
     return dfs("storage ls /data"), dfs("stat -c %r /data/many/001 /data/many/002"), quota, schedule
 
 
-def survives(store, extract_manifest, extract):
+def survives(program):
     old = Cluster("old", secure=True)
     load(old)
     put_objects(old.s3)
@@ -112,17 +98,22 @@ def survives(store, extract_manifest, extract):
     assert read_anonymously(old) == "part"
     objects, settings = describe_objects(old.s3), describe_settings(old)
     busy = f"{DFS} rm -r --skip-trash /data/deep && echo new | {DFS} put -f - /data/many/002 && {DFS} admin compact"
-    for job, change in [("data", busy), ("buckets", "true")]:
-        old(f"backup run {job} /{job} -- {shell(f'{change} && {store}')}")
-        extract_manifest()
-        for file in (MANIFEST, ARCHIVE):
-            if file.exists():
-                file.rename(f"{file}.{job}")
+    # This program changes the tree after the snapshot, and then runs the true one.
+    wrapper, words = WORK / "bin" / program, {"tar": "--create", "restic": "backup"}
+    wrapper.parent.mkdir()
+    true = RESTIC if program == "restic" else "/bin/tar"
+    wrapper.write_text(f'#!/bin/sh\n[ "$1" != {words[program]} ] || ({busy}) >&2 || exit\nexec {true} "$@"\n')
+    wrapper.chmod(0o755)
+    old.env["PATH"] = f"{wrapper.parent}:{old.env['PATH']}"
+    old(f"backup run data /data {STORAGE[program]}")
+    wrapper.unlink()
+    assert old("cat /data/many/002") == "new\n"
+    old(f"backup run buckets /buckets {STORAGE[program]}")
     old.destroy()
 
     new = Cluster("new", secure=True)
     ids = new.ids("eve", "bob", "mallory", group="others")
-    done = new.run(f"{RESTORE}.data /data -- {extract('data')}")
+    done = new.run(f"backup restore data /data {STORAGE[program]}")
     assert "/data/many: its expiry rules are suspended" in done.stderr
     ids |= new.ids("ada", group="team")
     fill(WORK / "expected", ids)
@@ -131,11 +122,12 @@ def survives(store, extract_manifest, extract):
     assert new("stat -c %U:%G /data/deep/private /data").split() == ["ada:ada", "bob:team"]
     assert json.loads(new("admin binding ls --json")) == [{"user": "ada", "issuer": ISSUER, "subject": "17"}]
     assert describe_settings(new) == settings, (describe_settings(new), settings)
+    new(f"backup verify data /data {STORAGE[program]}")
     new.refused("comes from a mirror or a backup", "expire run")
     new("rm /data/deep/private")
     assert "private" not in new("trash ls /")
 
-    done = new.run(f"{RESTORE}.buckets /buckets -- {extract('buckets')}")
+    done = new.run(f"backup restore buckets /buckets {STORAGE[program]}")
     assert "/buckets/web: its bucket policy is not applied" in done.stderr
     assert describe_objects(new.s3) == objects
     assert "AccessDenied" in read_anonymously(new) and sorted(os.listdir(new.top)) == [
@@ -147,95 +139,161 @@ def survives(store, extract_manifest, extract):
 
 
 def restic_restores_a_busy_tree_into_another_cluster():
-    def extract(job):
-        return f"{RESTIC} restore latest --path {WORK}/mounts/{job} --sparse --target ."
-
     run(RESTIC, "init")
-    survives(f"{RESTIC} backup .", manifest_of_restic, extract)
+    survives("restic")
 
 
 def tar_restores_a_busy_tree_into_another_cluster():
-    survives(CREATE, manifest_of_tar, lambda job: f"{EXTRACT}.{job}")
+    survives("tar")
 
 
-def an_unchanged_tree_is_not_read_and_a_lost_chunk_fails_the_run():
-    def back_up():
-        return json.loads(dfs(f"backup run nightly /data -- {RESTIC} backup --json .").splitlines()[-1])
-
+def the_guide_works_as_written():
     dfs = Cluster("cluster")
     load(dfs)
+    (WORK / "password").write_text("secret")
+    (WORK / "bin").mkdir()
+    (WORK / "bin/dfs").symlink_to(DFS)
+    dfs.env["PATH"] += f":{WORK}/bin"
+    del dfs.env["RESTIC_PASSWORD"]
+    page = (REPOSITORY / "docs/guide/file-backup.md").read_text()
+    for written, own in {
+        "s3:backup.example.com/cairn": "repository",
+        "/etc/cairn/restic-password": "password",
+        "/tape": TAPE,
+    }.items():
+        page = page.replace(written, str(own))
+    script = ""
+    for line in "".join(re.findall(r"```sh\n(.*?)```", page, re.DOTALL)).splitlines():
+        is_whole = line.startswith("dfs backup restore") and " /data " in line and "--only" not in line
+        lost = "/data" if is_whole else "/data/many" if "--only" in line else None
+        script += f"dfs rm -r --skip-trash {lost}\n" if lost else ""
+        script += line.replace("reports/2026", "many") + "\n"
+        script += f"touch -r original {dfs.top}/data\n" if "--only" in line else ""
+        # A job's snapshot keeps its directory from being removed.
+        script += f"dfs backup rm {line.split()[3]}\n" if line.startswith("dfs backup run") else ""
+    run("bash", "-ec", script, env=dfs.env)
+    assert differences(WORK / "original", dfs.top / "data") == ""
+
+
+def an_unchanged_tree_is_not_read_and_a_lost_chunk_makes_a_backup_partial():
+    dfs = Cluster("cluster")
+    load(dfs)
+    with (dfs.top / "data/large").open("r+b") as overwritten:
+        os.pwrite(overwritten.fileno(), b"cut", 1000)
     run(RESTIC, "init")
-    back_up()
+    dfs("backup run nightly /data --restic")
     file = dfs.top / "data/setuid"
     before = file.stat()
     file.write_bytes(b"unnoticed")
     os.utime(file, ns=(before.st_atime_ns, before.st_mtime_ns))
-    back_up()
-    assert run(RESTIC, "dump", "latest", "/setuid").stdout == "unnoticed"
-
-    dfs(f"umount {dfs.top}")
-    for chunk in dfs.directory.rglob("*.data"):
-        with chunk.open("r+b") as replica:
-            replica.write(b"?" * chunk.stat().st_size)
-    summary = back_up()
-    # The manifest has changed. With a hard link, restic also stores the mount's device number.
-    assert (summary["files_new"], summary["files_changed"]) == (0, 1) and summary["dirs_changed"] <= 1, (
-        summary
-    )
+    dfs(f"backup run weekly /data {ON_TAPE}")
+    [archive] = TAPE.iterdir()
+    assert archive.stat().st_mode & 0o777 == 0o600
+    # No run could read these two any more.
+    for name in ["large", "many/001"]:
+        dfs.damage((WORK / "original" / name).read_bytes()[:32])
+    dfs("backup run nightly /data --restic")
     good = dfs.jobs()
-    careless = shell("ls; cat many/001 >/dev/null; true")
-    dfs.refused("/data/many/001: ", f"--timeout 2s backup run nightly /data -- {careless}")
-    assert dfs.jobs() == good
+
+    dfs.run("put --sync - /data/damaged", input="soon to be damaged" * 50_000)
+    dfs.run("put --sync - /data/intact", input="intact" * 50_000)
+    dfs.damage(b"soon to be damaged")
+    for job, storage in [("nightly", "--restic"), ("weekly", ON_TAPE)]:
+        failed = dfs.refused("/data/damaged: Input/output error", f"backup run {job} /data {storage}")
+        name = re.search(r"the partial backup (\S+)", failed.stderr)[1]
+        now = dfs.jobs()[job]
+        assert now["confirmed"] and now["last_backup"] == good[job]["last_backup"]
+        assert "cannot be read" in now["last_failure"] and now["last_failure"] in dfs("status")
+        if job == "nightly":
+            run(RESTIC, "forget", "--keep-last", "1")
+        assert name in dfs.run(f"backup restore {job} /{job} {storage}").stderr
+        assert dfs(f"cat /{job}/setuid") == "unnoticed" and not (dfs.top / job / "intact").exists()
+        dfs.refused(
+            f"/{job}-rest/damaged: not restored", f"backup restore {job} /{job}-rest {storage} --from {name}"
+        )
+        assert dfs(f"cat /{job}-rest/intact") == "intact" * 50_000
+        assert not (dfs.top / f"{job}-rest/damaged").exists()
+    careless = shell("cat .cairn-backup.json intact damaged >/dev/null; true")
+    dfs.refused("/data/damaged: ", f"backup run nightly /data -- {careless}")
 
 
-def a_run_that_has_not_read_its_snapshot_records_no_success():
+def a_failed_run_records_no_success():
+    def successes():
+        return [(it["snapshot"], it["confirmed"]) for it in dfs.jobs().values()]
+
     dfs = Cluster("cluster")
     load(dfs)
-    dfs.refused("exited with status 1", "backup run nightly /data -- false")
+    dfs.refused("No such file", "backup run nightly /data --tar missing")
     assert dfs.jobs()["nightly"]["last_backup_ms"] is None and "last backup never" in dfs("status")
+    dfs.refused("has read no file", "backup run nightly /data -- cat .cairn-backup.json")
     dfs(f"backup run nightly /data -- {CREATE}")
-    good, kept = dfs.jobs(), dfs.snapshots("data")
-    assert kept == [good["nightly"]["snapshot"]]
+    assert "(unconfirmed)" in dfs("backup ls") and ARCHIVE.stat().st_mode & 0o777 == 0o600
+    read_back = f"--read-back 'tar -xOf {ARCHIVE} ./.cairn-backup.json'"
+    dfs(f"backup run nightly /data {read_back} -- {CREATE}")
+    good, kept = successes(), dfs.snapshots("data")
+    assert good == [(*kept, True)]
     delete = (
         f"{DFS} snapshot rm /data $(ls {dfs.top}/data/.snapshot | tail -1); ls odd || touch {WORK}/failed"
     )
-    for cause, program in [
-        ("No space left on device", f"{TAR} -cf /dev/full ."),
-        ("killed by signal 9", shell("ls; kill -9 $$")),
-        ("start missing: No such file", "missing"),
-        ("of only 0 of", "ls"),
-        ("of only 0 of", f"tar -cf {ARCHIVE} ."),
-        ("exclude nothing", f"{TAR} --exclude=007 -cf {ARCHIVE} ."),
-        ("was unmounted", shell('ls; umount -l "$PWD"')),
-        ("was deleted", shell(f"ls; {delete}")),
-        ("already running", shell(f"ls; {DFS} backup run nightly /data -- {CREATE}")),
+    run("mount", "-t", "tmpfs", "-o", "size=1M", "tmpfs", TAPE)
+    for cause, how in [
+        ("No space left on device", ON_TAPE),
+        ("it is the index of the backup of", f"{read_back} -- {TAR} -cf {WORK}/other.tar ."),
+        ("missing or empty", f"--read-back true -- {CREATE}"),
+        ("has not read .cairn-backup.json", "-- cat large"),
+        ("killed by signal 9", f"-- {shell('ls; kill -9 $$')}"),
+        ("start missing: No such file", "-- missing"),
+        ("was unmounted", f"-- {shell('ls; umount -l $PWD')}"),
+        ("was deleted", f"-- {shell(f'ls; {delete}')}"),
+        ("status 1", f"-- {shell(f'ls; {DFS} backup run nightly /data -- {CREATE}')}"),
     ]:
-        dfs.refused(cause, f"backup run nightly /data -- {program}")
-        assert (dfs.jobs(), dfs.snapshots("data")) == (good, kept), cause
-    assert (WORK / "failed").exists()
+        dfs.refused(cause, f"backup run nightly /data {how}")
+        assert (successes(), dfs.snapshots("data")) == (good, kept), cause
+    assert (WORK / "failed").exists() and os.listdir(TAPE) == []
+    assert re.search("Last failed run .*: sh exited with status 1", dfs("status"))
     dfs.refused("backs up /data", f"backup run nightly / -- {CREATE}")
     dfs.refused("only the superuser", "--user daemon backup ls")
     for name in ["", "../x", "a b", "-", "ü", "x" * 65]:
         dfs.refused("a job's name", f"backup run '{name}' /data -- {CREATE}")
 
-    assert dfs.run(f"backup run nightly /data -- {shell('kill -9 $PPID')}", check=False).returncode == -9
-    assert dfs.jobs() == good and len(dfs.snapshots("data")) == 2
-    dfs(f"backup run nightly /data -- {CREATE}")
     latest = dfs.jobs()["nightly"]
-    assert dfs.snapshots("data") == [latest["snapshot"]] != kept
     series = f'dfs_namenode_cluster_backup_job_timestamp_seconds{{name="nightly"}} {latest["last_backup_ms"] // 1000}'
     eventually(
         lambda: series in urllib.request.urlopen(f"http://127.0.0.1:{dfs.http}/metrics").read().decode()
     )
-    dfs("mkdir -p /data/.cairn-backup.json/below")
-    assert "is left out" in dfs.run(f"backup run nightly /data -- {CREATE}").stderr
     dfs("chown daemon /data")
-    dfs.refused(
-        "belongs to the backup job", f"--user daemon snapshot rm /data {dfs.jobs()['nightly']['snapshot']}"
-    )
+    dfs.refused("belongs to the backup job", f"--user daemon snapshot rm /data {latest['snapshot']}")
     dfs("backup rm nightly")
     assert dfs.jobs() == {}
     dfs.refused("not snapshottable", "--user daemon snapshot create /data mine")
+
+
+def a_killed_run_takes_its_program_with_it():
+    def is_running(pid):
+        try:
+            return ") Z " not in Path(f"/proc/{pid}/stat").read_text()
+        except OSError:
+            return False
+
+    dfs = Cluster("cluster")
+    dfs("mkdir /data")
+    dfs(f"backup run nightly /data {ON_TAPE}")
+    good = dfs.jobs()["nightly"]
+    script = f"exec >/dev/null 2>&1; sleep 999 & echo $$ $! >{WORK}/ids; kill -9 $PPID; wait"
+    killed = dfs.run(f"backup run nightly /data -- {shell(script)}", check=False, input="")
+    assert killed.returncode == -signal.SIGKILL
+    eventually(lambda: not any(map(is_running, (WORK / "ids").read_text().split())))
+    assert dfs.jobs()["nightly"]["snapshot"] == good["snapshot"] and len(dfs.snapshots("data")) == 2
+    assert "(running or killed)" in dfs("backup ls")
+    dfs(f"backup run nightly /data {ON_TAPE}")
+    latest = dfs.jobs()["nightly"]
+    assert dfs.snapshots("data") == [latest["snapshot"]] and latest["last_failure"] == "the run was killed"
+
+
+def reseal(text):
+    """Gives a changed index the right digest."""
+    above = text[: text.rindex('"sha256"')]
+    return f'{above}"sha256":"{hashlib.sha256(above.encode()).hexdigest()}"}}\n'
 
 
 def a_doubtful_restore_publishes_nothing():
@@ -244,19 +302,22 @@ def a_doubtful_restore_publishes_nothing():
     dfs(f"admin binding set ada {ISSUER} 17")
     dfs("snapshot allow /data/many")
     dfs(f"backup run nightly /data -- {CREATE}")
-    ARCHIVE.rename(WORK / "earlier.tar")
-    dfs(f"backup run nightly /data -- {CREATE}")
     manifest_of_tar()
     good = MANIFEST.read_text()
     for cause, text in [
         ("checksum", good.replace('"ada"', '"eve"')),
         ("damaged", good[:-9]),
-        ("no manifest", "{}"),
+        ("no index", "{}"),
+        ("reformatted", json.dumps(json.loads(good), indent=1)),
+        ("misplaced", reseal(good.replace('"path":"empty"', '"path":"../empty"'))),
+        ("the cluster has space for", reseal(good.replace('"size":9,', f'"size":{1 << 60},'))),
     ]:
         MANIFEST.write_text(text)
         dfs.refused(cause, f"{RESTORE} /new -- {EXTRACT}")
     MANIFEST.write_text(good)
     dfs.refused("no empty directory", f"{RESTORE} /data -- {EXTRACT}")
+    dfs.refused("does not have /data/absent", f"{RESTORE} /new --only absent -- {EXTRACT}")
+    dfs.refused("has no complete backup", f"backup restore nightly /new {ON_TAPE}")
     dfs(f"admin binding set ada {ISSUER} 18")
     dfs.refused("in the backup ada is subject `17`", f"{RESTORE} /new -- {EXTRACT}")
     assert sorted(os.listdir(dfs.top)) == ["data", "probe"]
@@ -265,47 +326,178 @@ def a_doubtful_restore_publishes_nothing():
     dfs("mkdir /home")
     dfs("quota set --space 1M /home")
     dfs.refused("quota exceeded", f"{RESTORE} /home/new -- {EXTRACT}")
-    dfs.refused("the restore is incomplete", f"{RESTORE} /home/new -- {shell(f'{EXTRACT}; true')}")
     dfs("quota clear /home")
     for cause, program in [
-        ("has not restored .cairn-backup.json", "true"),
-        ("killed by signal 9", shell(f"{EXTRACT}; kill -9 $$")),
-        ("but the manifest is that of", f"{TAR} -xpf {WORK}/earlier.tar"),
-        ("files instead of", f"{EXTRACT} --exclude=large"),
-        ("attributes `trusted.cairn.*` instead of", f"tar --acls -xpf {ARCHIVE}"),
-        ("other owners", f"{EXTRACT} --no-same-owner"),
+        ("has restored no file", "true"),
+        ("killed by signal 9", shell(f"{EXTRACT}; chmod 777 .; kill -9 $$")),
     ]:
-        dfs("rm -r --skip-trash /home/.new.restore")
         dfs.refused(cause, f"{RESTORE} /home/new -- {program}")
         assert os.listdir(dfs.top / "home") == [".new.restore"]
-        assert "denied" in run("ls", ".new.restore/tree", cwd=dfs.top / "home", user=1, check=False).stderr
+        assert "denied" in run("ls", ".new.restore/copy", cwd=dfs.top / "home", user=1, check=False).stderr
     second = f"{DFS} {RESTORE} --mounts {WORK}/elsewhere /home/twice -- {EXTRACT}"
     dfs.refused("another restore to this target is running", f"{RESTORE} /home/twice -- {second}")
-    # This leaves what a kill leaves right after the rename that publishes the tree.
-    publish = f"{EXTRACT}; {DFS} rm {{0}}/.cairn-backup.json; {DFS} mv {{0}} /home/early; false"
-    dfs.refused(
-        "incomplete", f"{RESTORE} /home/early -- {shell(publish.format('/home/.early.restore/tree'))}"
-    )
-    dfs(f"{RESTORE} /home/early -- false")
-    assert "/home/early/many" in dfs("snapshot ls")
+    # The tree is complete, and only the rename that publishes it fails.
+    dfs("mkdir /home/tight")
+    tighten = f"{DFS} quota set --names 2 /home/tight"
+    dfs.refused("incomplete", f"{RESTORE} /home/tight --only many -- {shell(f'{EXTRACT}; {tighten}')}")
+    dfs("quota clear /home/tight")
+    dfs(f"{RESTORE} /home/tight --only many -- false")
+    assert "/home/tight/many" in dfs("snapshot ls")
     dfs(f"{RESTORE} /home/new -- {EXTRACT}")
     assert differences(WORK / "original", dfs.top / "home/new") == ""
 
     dfs("admin retire-name bob")
-    dfs(f"backup run nightly /data -- {CREATE}")
-    manifest_of_tar()
+    dfs(f"backup run nightly /data {ON_TAPE}")
     other = Cluster("other")
     taken = other.ids("eve", "mallory", "trent", group="others")
-    other(f"{RESTORE} /data -- {EXTRACT}")
+    other(f"backup restore nightly /data {ON_TAPE}")
     owner = other("stat -c %u /data").strip()
     assert int(owner) not in [0, *taken.values()]
+    other(f"backup verify nightly /data {ON_TAPE}")
 
-    manifest = json.loads(MANIFEST.read_text())
-    manifest["contents"]["allocated_bytes"] = 1 << 60
-    compact = json.dumps(manifest["contents"], sort_keys=True, separators=(",", ":"), ensure_ascii=False)
-    manifest["crc32c"] = crc32c(compact.encode())
-    MANIFEST.write_text(json.dumps(manifest))
-    other.refused("the cluster has space for", f"{RESTORE} /huge -- {EXTRACT}")
+
+def a_restore_names_what_is_wrong_and_publishes_the_rest():
+    dfs, original = Cluster("cluster"), WORK / "original"
+    load(dfs)
+    dfs(f"backup run nightly /data -- tar -cf {ARCHIVE} .")
+    manifest_of_tar()
+    # This program carries bytes, and gets all else wrong.
+    careless = (
+        f"tar --no-same-owner -xmf {ARCHIVE}; chmod -R 777 .; rm symlink fifo empty; touch extra; ln many/005 twin; "
+        f"python3 -c \"import os; os.setxattr('many/006', 'user.extra', b'')\""
+    )
+    dfs(f"{RESTORE} /careless -- {shell(careless)}")
+    assert differences(original, dfs.top / "careless") == ""
+
+    harm = "rm many/001; truncate -s 1 many/002; dd if=/dev/zero of=many/003 count=1 conv=notrunc; false"
+    failed = dfs.refused("faults: 3", f"{RESTORE} /harmed -- {shell(f'tar -xf {ARCHIVE}; {harm}')}")
+    lost = [f"many/00{it}" for it in (1, 2, 3)]
+    assert sorted(re.findall(r"/harmed/(\S+): not restored", failed.stderr)) == lost
+    assert differences(original, dfs.top / "harmed").splitlines() == [f">f+++++++++ {it}" for it in lost]
+    dfs(f"{RESTORE} /harmed --only {' --only '.join(lost)} -- tar -xf {ARCHIVE}")
+    assert differences(original, dfs.top / "harmed") == ".d..t...... many/\n"
+
+    dfs(f"backup run nightly /data {ON_TAPE}")
+    only = f"backup restore nightly /part {ON_TAPE} --only"
+    # The archive has the contents of this file under another name.
+    dfs(f"{only} /data/large")
+    dfs(f"{only} deep/private")
+    assert sorted(os.listdir(dfs.top / "part")) == ["deep", "large"]
+    assert (dfs.top / "part/large").stat().st_nlink == 1
+    assert all(
+        it.startswith((">f+", "cd+", "cL+", "cS+", "hf", ".d..t"))
+        for it in differences(original, dfs.top / "part").splitlines()
+    )
+    dfs.refused("/part/deep exists", f"{only} deep")
+    (dfs.top / "part/many").symlink_to("../careless/deep")
+    dfs.refused("no directory", f"{only} many/001")
+
+    [archive] = TAPE.iterdir()
+    os.chown(archive, 1, 1)
+    dfs.refused("belongs to uid 1", f"backup restore nightly /planted {ON_TAPE}")
+
+
+def no_name_or_size_blocks_a_backup():
+    def descend(top, make=False):
+        directory = os.open(top, os.O_RDONLY)
+        for _ in range(40):
+            if make:
+                os.mkdir("n" * 250, dir_fd=directory)
+            directory = os.open("n" * 250, os.O_RDONLY, dir_fd=directory)
+        return open(
+            "f", "w" if make else "r", opener=lambda name, flags: os.open(name, flags, dir_fd=directory)
+        )
+
+    dfs, size = Cluster("cluster"), 1 << 50
+    top = dfs.top / "data"
+    files = {
+        ".cairn-backup.json": "mine",
+        ".cairn-backup.moved/inner": "too",
+        "a[b]*/f": "odd",
+        "ab/f": "plain",
+    }
+    for name, text in files.items():
+        (top / name).parent.mkdir(parents=True, exist_ok=True)
+        (top / name).write_text(text)
+        os.utime(top / name, ns=(0, 0))
+    with descend(top / "a[b]*", make=True) as file:
+        file.write("deep")
+    with (top / "a[b]*/holes").open("wb") as file:
+        for offset in (5, size // 2):
+            file.seek(offset)
+            file.write(b"data")
+        file.truncate(size)
+    run(RESTIC, "init")
+    for job, storage in STORAGE.items():
+        dfs(f"backup run {job} /data {storage}")
+        dfs(f"backup restore {job} /{job} {storage}")
+        dfs(f"backup verify {job} /{job}")
+        dfs(f"backup restore {job} /{job}-part {storage} --only a[b]*")
+        for name, text in files.items():
+            file = dfs.top / job / name
+            assert (file.read_text(), file.stat().st_mtime_ns) == (text, 0)
+        assert os.listdir(dfs.top / f"{job}-part") == ["a[b]*"]
+        for copy in (dfs.top / job / "a[b]*", dfs.top / f"{job}-part/a[b]*"):
+            with descend(copy) as deep, (copy / "holes").open("rb") as holes:
+                assert (deep.read(), (copy / "f").read_text(), holes.seek(0, os.SEEK_END)) == (
+                    "deep",
+                    "odd",
+                    size,
+                )
+                assert [os.pread(holes.fileno(), 6, it - 1) for it in (5, size // 2)] == [b"\0data\0"] * 2
+
+    # A plain extraction keeps the times, and shows the index and the moved names to root alone.
+    [archive] = TAPE.iterdir()
+    (dfs.top / "plain").mkdir()
+    run("tar", "-xpf", archive, "-C", dfs.top / "plain")
+    run("sync", "-f", dfs.top / "plain")
+    assert json.loads(dfs("stat --json /plain/ab/f"))[0]["mtime_ns"] == 0
+    found = [(dfs.top / "plain" / it).stat() for it in (".cairn-backup.json", ".cairn-backup.moved")]
+    assert [(it.st_uid, it.st_mode & 0o777) for it in found] == [(0, 0o400), (0, 0o700)]
+
+
+def the_root_comes_back_as_the_root():
+    old = Cluster("old", secure=True)
+    put_objects(old.s3)
+    rule = {"ID": "old", "Status": "Enabled", "Filter": {"Prefix": "a/"}, "Expiration": {"Days": 9}}
+    old.s3.put_bucket_lifecycle_configuration(Bucket="web", LifecycleConfiguration={"Rules": [rule]})
+    old("chmod 751 /")
+    old("rm /probe")
+    objects = describe_objects(old.s3)
+    old(f"backup run all / {ON_TAPE}")
+    old.refused("/buckets exists", f"backup restore all / {ON_TAPE}")
+    old.destroy()
+
+    new = Cluster("new", secure=True)
+    new("rm /probe")
+    new(f"backup restore all / {ON_TAPE}")
+    assert (os.listdir(new.top), new("stat -c %a /")) == (["buckets"], "751\n")
+    assert describe_objects(new.s3) == objects
+    [restored] = new.s3.get_bucket_lifecycle_configuration(Bucket="web")["Rules"]
+    assert (restored["ID"], restored["Expiration"]) == ("old", rule["Expiration"])
+    new(f"backup verify all / {ON_TAPE}")
+
+
+def a_silent_mount_makes_a_snapshot_of_its_files_incomplete():
+    dfs, second = Cluster("cluster"), WORK / "second"
+    dfs("mkdir -p /data /other/seen")
+    dfs("chown daemon /data")
+    dfs(f"backup run nightly /data {ON_TAPE}")
+    second.mkdir()
+    process = mount(DFS, second, "-o", f"journal={WORK}/journal", env=dfs.env)
+    os.listdir(second / "other/seen")
+    (second / "data/job").mkdir()
+    for name in range(50):
+        (second / f"data/job/{name}").write_text("closed")
+    freeze(process)
+    # This ends the delegation, but the mount keeps its changes.
+    dfs("touch /data/job/new")
+    dfs.refused("taken, but incomplete", "--user daemon snapshot create /data now")
+    dfs.refused("the partial backup", f"backup run nightly /data {ON_TAPE}")
+    assert len(list(TAPE.glob("*.tar"))) == 1
+    dfs(f"backup run other /other {ON_TAPE}")
+    process.send_signal(signal.SIGCONT)
+    eventually(lambda: dfs.run("snapshot create /data", check=False).returncode == 0)
 
 
 def verify_finds_each_kind_of_difference():
@@ -313,15 +505,14 @@ def verify_finds_each_kind_of_difference():
     put_objects(dfs.s3)
     load(dfs, "buckets/web/tree")
     os.mknod(dfs.top / "buckets/web/tree/socket", stat.S_IFSOCK | 0o600)
-    dfs(f"backup run all / -- {CREATE}")
-    manifest_of_tar()
+    dfs(f"backup run all / {ON_TAPE}")
     dfs("mkdir /wide")
     dfs("setrep 2 /wide")
-    dfs(f"{RESTORE} /wide/all -- {EXTRACT}")
+    dfs(f"backup restore all /wide/all {ON_TAPE}")
     assert dfs("stat -c %r /wide/all/buckets/web/parts") == dfs("stat -c %r /buckets/web/parts")
     dfs("backup verify all /wide/all")
     dfs("quota set --names 9999 /wide/all/buckets")
-    dfs.refused("exemption of ./buckets", "backup verify all /wide/all")
+    assert dfs.refused("differs", "backup verify all /wide/all").stdout == "update buckets\n"
     dfs("backup rm all")
     dfs(f"backup run nightly /buckets -- {CREATE}")
     manifest_of_tar()
@@ -360,7 +551,16 @@ def a_mirror_keeps_the_snapshot_that_a_backup_reads():
     )
     assert len(dfs.snapshots("east")) == 2
     assert dfs(f"backup run nightly /east/part -- {shell(f'{CREATE} && cat f')}") == "second"
-    assert "/east is a mirror's target" in dfs.run(f"backup run all / -- {CREATE}").stderr
+    dfs(f"backup run all / {ON_TAPE}")
+    for name in range(20):
+        (dfs.top / f"west/part/{name}").write_bytes(bytes([name]) * 200_000)
+    slow = start(DFS, *round_.split(), "--bwlimit=200KiB/s", env=dfs.env)
+    eventually(lambda: len(dfs("ls /east/part").split()) > 1)
+    slow.terminate()
+    slow.wait()
+    dfs.refused("/east is a mirror's target, and was within a round", f"backup run all / {ON_TAPE}")
+    assert len(list(TAPE.glob("*.tar"))) == 1
+    dfs("backup rm all")
     dfs("backup rm nightly")
     dfs(round_)
     assert len(dfs.snapshots("east")) == 1
@@ -384,18 +584,12 @@ def a_mounted_snapshot_has_the_live_inode_numbers():
     eventually(place.is_mount)
     assert os.listdir(place / "wide") == names
     assert all((place / "wide" / name).read_text() == name for name in names)
-    changed = [
-        it
-        for it in differences(WORK / "original", place / "data").splitlines()
-        if not it.startswith(".d........x")
-    ]
-    assert changed == [], changed
+    assert differences(WORK / "original", place / "data") == ""
     assert (place / "data/large").stat().st_ino == (dfs.top / "data/large").stat().st_ino
-    assert "trusted.cairn.object" in os.listxattr(place / "wide") and os.listxattr(dfs.top / "wide") == []
     assert "Read-only" in run("touch", place / "new", check=False).stderr
     assert "denied" in run("cat", "deep/private", cwd=place / "data", user=1, check=False).stderr
     dfs(f"umount {place}")
     assert process.wait() == 0
 
 
-globals()[sys.argv[1]]()
+globals()[sys.argv[1]](*sys.argv[2:])

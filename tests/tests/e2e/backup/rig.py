@@ -13,7 +13,8 @@ import boto3
 from cairn_rig import await_cluster, eventually, free_port, mount, run, start, stop
 
 DFS, RESTIC, WORK = os.environ["DFS"], os.environ["RESTIC"], Path.cwd()
-MANIFEST, ARCHIVE = WORK / "manifest.json", WORK / "archive.tar"
+MANIFEST, ARCHIVE, TAPE = WORK / "manifest.json", WORK / "archive.tar", WORK / "tape"
+STORAGE = {"restic": "--restic", "tar": f"--tar {TAPE}"}
 # No user logs in, so nothing has to listen there.
 ISSUER = "https://127.0.0.1:1"
 TAR = "tar --xattrs --xattrs-include=* --acls --numeric-owner --sparse --format=posix"
@@ -21,8 +22,9 @@ os.environ.update(
     CAIRN_BACKUP_MOUNTS=str(WORK / "mounts"),
     RESTIC_REPOSITORY=str(WORK / "repository"),
     RESTIC_PASSWORD="secret",
-    RESTIC_FEATURES="device-id-for-hardlinks",
+    PATH=f"{Path(RESTIC).parent}:{os.environ['PATH']}",
 )
+TAPE.mkdir()
 
 
 class Cluster:
@@ -92,6 +94,16 @@ class Cluster:
         self(f"chown --add-names :{group} /probe")
         return found | {group: json.loads(self("stat --json /probe"))[0]["gid"]}
 
+    def damage(self, marker):
+        """Overwrites these bytes in every replica."""
+        count = 0
+        for chunk in self.directory.rglob("*.data"):
+            if (offset := chunk.read_bytes().find(marker)) >= 0:
+                with chunk.open("r+b") as replica:
+                    replica.seek(offset)
+                    count += replica.write(b"?" * len(marker))
+        assert count
+
     def destroy(self):
         self(f"umount {self.top}")
         for process in self.processes:
@@ -133,6 +145,27 @@ def fill(top, ids):
         os.setxattr(directory, "system.posix_acl_default", acl(ada, team))
     for path in [top, *top.rglob("*")]:
         os.utime(path, ns=(0, 1_234_567_890_123_456_789), follow_symlinks=False)
+
+
+def load(dfs, path="data"):
+    """Copies a local tree into the cluster."""
+    fill(WORK / "original", dfs.ids("ada", "bob", group="team"))
+    run("rsync", "-aHAXS", "--numeric-ids", f"{WORK}/original/", dfs.top / path)
+
+
+def describe_objects(s3):
+    def content(reply):
+        return {key: value for key, value in reply.items() if key != "ResponseMetadata"}
+
+    listed = s3.list_objects_v2(Bucket="web")["Contents"]
+    found = [s3.list_buckets()["Buckets"], listed, content(s3.get_bucket_cors(Bucket="web"))]
+    for key in (it["Key"] for it in listed):
+        reply = content(s3.get_object(Bucket="web", Key=key, ChecksumMode="ENABLED"))
+        found += [
+            reply | {"Body": reply["Body"].read()},
+            s3.get_object_tagging(Bucket="web", Key=key)["TagSet"],
+        ]
+    return found
 
 
 def differences(original, copy):
