@@ -25,6 +25,7 @@ HTTP_PORT = 9870
 def mounted(run: Run, cluster: Cluster, top: str, token: str) -> Iterator[Path]:
     path = cluster.root / "mount"
     path.mkdir(exist_ok=True)
+    (cluster.root / "token").touch(0o600)
     (cluster.root / "token").write_text(token)
     env = cluster.env | {"CAIRN_TOKEN_FILE": str(cluster.root / "token"), "CAIRN_JOURNAL": str(cluster.root)}
     process = processes.start(
@@ -76,13 +77,18 @@ def measure_quota(run: Run, cluster: Cluster) -> None:
     cluster.dfs("mkdir", "/home")
     with mounted(run, cluster, "/home", cluster.dfs("token", "issue", "root").strip()) as path:
         processes.run([run.scratch / "fsops", "mkdir", path, str(THREADS), str(count)], TIMEOUT)
-    entries = []
-    # The leader writes entries of its own now and then, so the smallest count is the command's.
-    for names in range(10, 15):
+
+    def entries(*command: str) -> int:
         before = last_entry(cluster)
-        cluster.dfs("quota", "set", "--each-child", "--names", str(names), "/home")
-        entries.append(last_entry(cluster) - before)
-    run.record_bounded(f"`--each-child` on {count:,} directories", "log entries", min(entries), 1)
+        cluster.dfs(*command)
+        return last_entry(cluster) - before
+
+    # The leader writes entries of its own now and then, so the smallest count is the command's.
+    names = [str(it) for it in range(10, 15)]
+    quota = min(entries("quota", "set", "--each-child", "--names", it, "/home") for it in names)
+    # Every command also opens and closes its session. A `mkdir` is one entry.
+    session = min(entries("mkdir", f"/{it}") for it in names) - 1
+    run.record_bounded(f"`--each-child` on {count:,} directories", "log entries", quota - session, 1)
 
 
 def measure(run: Run) -> None:

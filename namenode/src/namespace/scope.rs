@@ -73,8 +73,8 @@ impl Position {
         caller: &Caller,
         id: InodeId,
     ) -> Result<Self, StoreError> {
-        let Some(scope) = of(caller) else {
-            return Ok(Self::Inside);
+        let Some(scope) = of(caller).filter(|_| id != InodeId::ROOT) else {
+            return Ok(Self::of_root(caller));
         };
         for top in &scope.paths {
             let mut found = None;
