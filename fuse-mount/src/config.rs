@@ -1,7 +1,10 @@
 //! The settings of a mount.
 
+use std::collections::HashMap;
 use std::path::PathBuf;
 use std::time::Duration;
+
+use cairn_protocol::names::is_table_id;
 
 /// Which reads update access times.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -65,6 +68,24 @@ pub struct MountConfig {
     pub kernel_options: Vec<String>,
     /// How the mount passes from one process to the next.
     pub takeover: TakeoverConfig,
+    /// Applies to the owners and ACLs that programs set, while they restore a backup.
+    pub owners: Option<OwnerTranslation>,
+}
+
+/// Maps the ids of another cluster's name table to those of this cluster.
+#[derive(Clone, Debug, Default)]
+pub struct OwnerTranslation {
+    /// For owners, and for users in ACLs.
+    pub users: HashMap<u32, u32>,
+    /// For groups.
+    pub groups: HashMap<u32, u32>,
+}
+
+impl OwnerTranslation {
+    /// `None` for an id of a name table that has no translation: here it may mean another user.
+    pub(crate) fn apply(map: &HashMap<u32, u32>, id: u32) -> Option<u32> {
+        map.get(&id).copied().or((!is_table_id(id)).then_some(id))
+    }
 }
 
 /// Settings for a mount that outlives its process.
@@ -115,6 +136,7 @@ impl MountConfig {
             strict_access_times: false,
             kernel_options: Vec::new(),
             takeover: TakeoverConfig::default(),
+            owners: None,
         }
     }
 }

@@ -47,7 +47,7 @@ pub use caller::{Requester, Thread};
 pub use coherence::invalidate::{
     Invalidation, InvalidationQueue, InvalidationRequest, Invalidator,
 };
-pub use config::{AccessTimes, HolderAddress, MountConfig, TakeoverConfig};
+pub use config::{AccessTimes, HolderAddress, MountConfig, OwnerTranslation, TakeoverConfig};
 pub use errno::{Errno, Outcome};
 pub use fs::{MountedFs, NewAttributes};
 pub use holder::{Holder, HolderMonitor, HolderStatus};

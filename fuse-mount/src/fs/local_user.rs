@@ -14,7 +14,7 @@ use tokio::time::sleep;
 use super::MountedFs;
 use super::xattr::{ACCESS_LIST, is_acl};
 use crate::caller::IdMap;
-use crate::config::MountConfig;
+use crate::config::{MountConfig, OwnerTranslation};
 use crate::errno::{Errno, Outcome};
 use crate::record::{FORMAT, FORMAT_WITHOUT_SOLE_USER, Identity, LocalUser};
 
@@ -42,6 +42,7 @@ impl MountedFs {
         config: &MountConfig,
         existing: Option<&Identity>,
     ) -> anyhow::Result<()> {
+        self.owners.clone_from(&config.owners);
         let is_sole = existing.is_none() && config.is_allow_other_implied;
         let local = match (existing, config.local_user) {
             (Some(Identity { local_user, .. }), named) => {
@@ -138,6 +139,13 @@ impl MountedFs {
         inode: InodeId,
         change: &mut AttributeChange,
     ) -> Outcome<()> {
+        if let Some(OwnerTranslation { users, groups }) = &self.owners {
+            for (id, map) in [(&mut change.uid, users), (&mut change.gid, groups)] {
+                if let Some(id) = id {
+                    *id = OwnerTranslation::apply(map, *id).ok_or(Errno::EINVAL)?;
+                }
+            }
+        }
         let Some(map) = self.id_map() else {
             return Ok(());
         };
@@ -162,6 +170,9 @@ impl MountedFs {
 
     /// The value of an extended attribute as the cluster stores it.
     pub(crate) fn xattr_from_kernel(&self, name: &[u8], value: &[u8]) -> Outcome<Vec<u8>> {
+        if let Some(owners) = self.owners.as_ref().filter(|_| is_acl(name)) {
+            return translate_acl(owners, value).ok_or(Errno::EINVAL);
+        }
         let Some((map, mut entries)) = self.acl_to_translate(name, value) else {
             return Ok(value.to_vec());
         };
@@ -207,4 +218,19 @@ impl MountedFs {
         map.swap_acl(&mut entries);
         Ok(acl::encode(entries))
     }
+}
+
+fn translate_acl(owners: &OwnerTranslation, value: &[u8]) -> Option<Vec<u8>> {
+    let mut entries = acl::decode(value)?;
+    for entry in &mut entries {
+        match &mut entry.tag {
+            Tag::User(uid) => *uid = OwnerTranslation::apply(&owners.users, *uid)?,
+            Tag::NamedGroup(gid) => *gid = OwnerTranslation::apply(&owners.groups, *gid)?,
+            Tag::Owner | Tag::Group | Tag::Mask | Tag::Other => {}
+        }
+    }
+    entries.sort_by_key(|it| it.tag);
+    // All retired ids have one translation.
+    entries.dedup_by_key(|it| it.tag);
+    Some(acl::encode(entries))
 }

@@ -72,7 +72,7 @@ use crate::caller::{Activity, Ancestry, IdMap};
 use crate::coherence::invalidate::Invalidator;
 use crate::coherence::paths::StalePaths;
 use crate::coherence::tracker::CacheTracker;
-use crate::config::AccessTimes;
+use crate::config::{AccessTimes, OwnerTranslation};
 use crate::errno::{Outcome, to_errno};
 use crate::inode::InodeTable;
 use crate::inode::listing::Directories;
@@ -119,6 +119,7 @@ pub struct MountedFs {
     pub(crate) direct_reads: direct_reads::DirectReads,
     /// Replaced when the token's groups change.
     id_map: Option<tokio::sync::watch::Sender<Arc<IdMap>>>,
+    owners: Option<OwnerTranslation>,
     last_handle: AtomicU64,
     pub(crate) lineage: recovery::Lineage,
     /// Whether a takeover has suspended the waits for locks.
@@ -195,6 +196,7 @@ impl MountedFs {
             activity: Activity::default(),
             direct_reads: direct_reads::DirectReads::default(),
             id_map: None,
+            owners: None,
             last_handle: AtomicU64::new(0),
             lineage: recovery::Lineage::default(),
             paused: tokio::sync::watch::Sender::default(),

@@ -24,6 +24,9 @@ use super::path::{self, Node};
 use crate::store::records::{Delegation, InodeRecord, SessionRecord};
 use crate::store::{self, Change, Read, StoreError, Txn, What};
 
+/// Bounds a directory's record. A session ends within a day of its silence.
+const FORMER_HOLDERS_MAX: usize = 16;
+
 /// Whether a delegation binds others: not if its session is over, or was silent since.
 pub(super) fn stands(read: &impl Read, delegation: Delegation) -> Result<bool, StoreError> {
     if delegation.session == 0 {
@@ -128,7 +131,10 @@ pub(super) fn note_names(directory: &mut InodeRecord, ctx: &Context) {
 /// Changes the holder of a directory, and remembers one that has not returned it.
 pub(super) fn replace(directory: &mut InodeRecord, ctx: &Context, new: Delegation) {
     if ctx.stamp.level >= level::V0_6 && ![0, ctx.session.0].contains(&directory.delegated_to) {
-        directory.former_holder = directory.delegated_to;
+        let (holders, lost) = (&mut directory.former_holders, directory.delegated_to);
+        holders.retain(|it| *it != lost);
+        holders.insert(0, lost);
+        holders.truncate(FORMER_HOLDERS_MAX);
     }
     directory.delegate(new);
 }

@@ -186,10 +186,10 @@ pub struct InodeRecord {
     /// A power loss has shortened the file. Level 16.
     #[prost(message, optional, boxed, tag = "501")]
     pub shortening: Option<Box<super::tail::Shortening>>,
-    /// The last session that lost its delegation of this directory to another one, and so may still
+    /// The last sessions that lost their delegations of this directory to others, and so may still
     /// have changes for it. From level 17.
-    #[prost(uint64, tag = "502")]
-    pub former_holder: u64,
+    #[prost(uint64, repeated, tag = "502")]
+    pub former_holders: Vec<u64>,
 }
 
 /// One grant of a shared delegation.

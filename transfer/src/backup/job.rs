@@ -179,6 +179,20 @@ async fn unsettled_mirrors(fs: &FileSystem, path: &[u8], begun_ms: u64) -> Resul
     Ok(unsettled)
 }
 
+/// Whether a directory, or one above it, may keep some users out.
+pub(super) async fn is_shielded(fs: &FileSystem, path: &[u8]) -> Result<bool> {
+    let mut path = path.to_vec();
+    loop {
+        let directory = found(fs.stat(&path).await)?;
+        if directory.is_some_and(|it| it.mode & 0o001 == 0) {
+            return Ok(true);
+        } else if path == b"/" {
+            return Ok(false);
+        }
+        path = parent(&path);
+    }
+}
+
 /// Takes the job's snapshot, and returns the reasons why it is incomplete.
 async fn take_snapshot(fs: &FileSystem, path: &[u8], own: &JobSnapshot) -> Result<Vec<String>> {
     fs.allow_snapshots(path).await?;
@@ -321,6 +335,9 @@ impl Backup {
             manifest.gaps = take_snapshot(&self.fs, &self.job.path, &self.snapshot).await?;
         }
         let (top, gaps) = (open(&self.fs, &self.snapshot).await?, manifest.gaps.clone());
+        manifest.is_shielded = top.mode & 0o001 != 0
+            && is_shielded(&self.fs, &parent(&self.job.path)).await?
+            && self.job.path != b"/";
         let checksums = Checksums::load(&self.fs, memory);
         let survey = survey(&self.fs, &checksums, &top, manifest).await?;
         checksums.save(&self.fs, memory)?;

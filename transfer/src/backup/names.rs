@@ -68,10 +68,11 @@ pub(super) async fn describe(
 /// The ids of this cluster for those of a backup.
 #[derive(Default)]
 pub(super) struct Translation {
-    users: HashMap<u32, u32>,
-    groups: HashMap<u32, u32>,
-    /// The ids that stand for retired ones. They are retired too when the restore is complete.
-    pub(super) placeholders: Vec<u32>,
+    pub(super) users: HashMap<u32, u32>,
+    pub(super) groups: HashMap<u32, u32>,
+    /// The one id that stands for all without a name, of which any user's ACLs can have thousands.
+    /// It is retired when the restore is complete.
+    pub(super) placeholder: Option<u32>,
 }
 
 impl Translation {
@@ -154,7 +155,7 @@ pub(super) async fn register(
                 translation.groups.insert(id, id);
                 continue;
             }
-            None => format!("retired-{id}-{}", manifest.time_ms),
+            None => format!("retired-{}", manifest.time_ms),
         };
         let mut record = format!("{id} {name}\n");
         let failed = || format!("the name {name:?} of the backup cannot be registered here");
@@ -165,9 +166,7 @@ pub(super) async fn register(
                 .id()
                 .with_context(failed)?;
             translation.users.insert(id, uid);
-            translation
-                .placeholders
-                .extend(entry.is_none().then_some(uid));
+            translation.placeholder = translation.placeholder.or(entry.is_none().then_some(uid));
         }
         let gid = owners
             .map(IdKind::Group, id, &mut record)

@@ -18,10 +18,34 @@ use super::walk::{Found, Walk};
 /// own directories to ours.
 const DIRECTORY_PATH_BYTES_MAX: usize = 2048;
 
-/// A file that is larger, and this many times as large as its data, is shown without its holes.
-/// Programs would read them all, and any user can make an exabyte of them.
-const SPARSE_BYTES_MAX: u64 = 4 << 30;
+/// A file is nearly all holes if it is larger, and this many times as large as its data.
+const SPARSE_BYTES_MIN: u64 = 1 << 20;
 const SPARSE_RATIO: u64 = 64;
+/// Such files are shown with their holes up to this size in all. Programs read every hole, and any
+/// user can make an exabyte of them.
+const SHOWN_HOLES_BYTES_MAX: u64 = 4 << 30;
+
+/// The files that are nearly all holes and are shown as they are.
+#[derive(Default)]
+struct ShownHoles {
+    inodes: BTreeSet<u64>,
+    bytes: u64,
+}
+
+impl ShownHoles {
+    /// Whether a file is shown as it is. All names of one inode get the same answer.
+    fn admit(&mut self, file: &Entry) -> bool {
+        let is_sparse =
+            file.size > SPARSE_BYTES_MIN && file.size / SPARSE_RATIO > file.size - file.hole_bytes;
+        if is_sparse
+            && file.size <= SHOWN_HOLES_BYTES_MAX - self.bytes
+            && self.inodes.insert(file.inode)
+        {
+            self.bytes += file.size;
+        }
+        !is_sparse || self.inodes.contains(&file.inode)
+    }
+}
 
 /// The settings that a snapshot does not keep, as they are now, by the inodes of their directories.
 struct LiveSettings {
@@ -60,7 +84,8 @@ impl LiveSettings {
 /// The offsets and lengths of a file's data.
 async fn data_ranges(fs: &FileSystem, file: &Found) -> Result<Vec<(u64, u64)>> {
     let (mut ranges, mut end) = (Vec::<(u64, u64)>::new(), 0);
-    loop {
+    let mut has_more = file.attributes.allocated > 0;
+    while has_more {
         let rest = file.attributes.size.saturating_sub(end);
         let page = fs.extents(file.inode(), end, rest).await?;
         for extent in page.extents.iter().map(|it| &it.extent) {
@@ -70,10 +95,9 @@ async fn data_ranges(fs: &FileSystem, file: &Found) -> Result<Vec<(u64, u64)>> {
             }
             end = extent.offset_in_file + extent.length;
         }
-        if !page.more {
-            return Ok(ranges);
-        }
+        has_more = page.more;
     }
+    Ok(ranges)
 }
 
 /// The description of a tree.
@@ -101,6 +125,7 @@ pub(super) async fn survey(
     );
     let (mut writer, mut moved) = (Writer::new()?, Moved::default());
     let (mut ids, mut unreadable, mut has_data) = (BTreeSet::new(), BTreeSet::new(), false);
+    let mut holes = ShownHoles::default();
     // Where the program sees each directory above the current name.
     let mut places: Vec<Vec<u8>> = Vec::new();
     while let Some(found) = walk.next().await? {
@@ -108,7 +133,7 @@ pub(super) async fn survey(
         places.truncate(found.depth);
         let above = places.last().map_or(&[][..], Vec::as_slice);
         entry.path = Text::new(&below(above, split(&found.path).1));
-        if entry.size > SPARSE_BYTES_MAX && entry.size / SPARSE_RATIO > found.attributes.allocated {
+        if !holes.admit(&entry) {
             entry.ranges = Some(data_ranges(fs, &found).await?);
         }
         let is_deep = entry.is_directory() && entry.path.bytes().len() > DIRECTORY_PATH_BYTES_MAX;

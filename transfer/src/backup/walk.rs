@@ -18,6 +18,11 @@ use crate::text::escape;
 const AHEAD_DIRECTORIES_MAX: usize = 32;
 const AHEAD_NAMES_MAX: u64 = 4000;
 
+/// Larger extended attributes of one name are read only when it is visited.
+const AHEAD_XATTR_BYTES_MAX: usize = 4096;
+
+type Xattrs = BTreeMap<Vec<u8>, Vec<u8>>;
+
 pub(super) struct Found {
     /// Below the top, without a leading slash. Within a page it is only the name.
     pub(super) path: Vec<u8>,
@@ -25,7 +30,8 @@ pub(super) struct Found {
     pub(super) depth: usize,
     pub(super) attributes: Attributes,
     pub(super) hidden: HiddenState,
-    pub(super) xattrs: BTreeMap<Vec<u8>, Vec<u8>>,
+    pub(super) xattrs: Xattrs,
+    has_large_xattrs: bool,
     /// Of a file, unless it needs bytes that cannot be read.
     pub(super) crc32c: Option<u32>,
     /// The first page of a directory, if it has been fetched ahead.
@@ -97,6 +103,10 @@ impl<'a> Walk<'a> {
             }
             if let Some(mut found) = page.names.pop_front() {
                 (found.path, found.depth) = (below(&self.path, &found.path), depth - 1);
+                if found.has_large_xattrs {
+                    let all = read_xattrs(self.source.fs, &found.attributes, true, usize::MAX);
+                    found.xattrs = all.await?.unwrap_or_default();
+                }
                 if let Some(page) = found.first_page.take() {
                     self.path.clone_from(&found.path);
                     self.open.push((page, found.path.len()));
@@ -152,9 +162,9 @@ async fn describe(
     let inodes = Vec::from_iter(names.iter().map(|it| it.1.inode));
     let all = Vec::from_iter(names.iter().map(|it| &it.1));
     let xattrs = stream::iter(&names)
-        .map(|(_, inode, may_have)| read_xattrs(fs, inode, *may_have))
+        .map(|(_, inode, may_have)| read_xattrs(fs, inode, *may_have, AHEAD_XATTR_BYTES_MAX))
         .buffered(REQUESTS_MAX);
-    let (states, checksums, xattrs): (_, _, Vec<_>) = tokio::try_join!(
+    let (states, checksums, xattrs): (_, _, Vec<Option<Xattrs>>) = tokio::try_join!(
         fs.internal().hidden_states(&inodes),
         checksums.of(fs, &all),
         xattrs.try_collect(),
@@ -166,7 +176,8 @@ async fn describe(
             depth: 0,
             attributes,
             hidden,
-            xattrs,
+            has_large_xattrs: xattrs.is_none(),
+            xattrs: xattrs.unwrap_or_default(),
             crc32c,
             first_page: None,
         },
@@ -174,16 +185,23 @@ async fn describe(
     Ok(found.collect())
 }
 
+/// `None` if they exceed `bytes_max`.
 async fn read_xattrs(
     fs: &FileSystem,
     attributes: &Attributes,
     may_have: bool,
-) -> cairn_client::Result<BTreeMap<Vec<u8>, Vec<u8>>> {
-    let (inode, mut all) = (InodeId(attributes.inode), BTreeMap::new());
+    bytes_max: usize,
+) -> cairn_client::Result<Option<Xattrs>> {
+    let (inode, mut all, mut bytes) = (InodeId(attributes.inode), Xattrs::new(), 0);
     if may_have || attributes.has_acl {
         for name in fs.list_xattrs(inode, false).await? {
-            all.insert(name.clone(), fs.get_xattr(inode, name, false).await?);
+            let value = fs.get_xattr(inode, name.clone(), false).await?;
+            bytes += name.len() + value.len();
+            if bytes > bytes_max {
+                return Ok(None);
+            }
+            all.insert(name, value);
         }
     }
-    Ok(all)
+    Ok(Some(all))
 }

@@ -104,8 +104,9 @@ impl Exit {
         }
     }
 
+    /// A shell, and a program that catches a signal, exit with 128 and the signal's number.
     pub(super) fn was_killed(&self) -> bool {
-        self.status.code().is_none()
+        self.status.code().is_none_or(|it| it > 128)
     }
 }
 

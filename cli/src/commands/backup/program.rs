@@ -14,7 +14,7 @@ use super::process::{self, Exit};
 
 #[derive(Debug, Args)]
 pub(super) struct Program {
-    /// The local directory that holds the mount points and their locks.
+    /// The local directory that holds the mount points, their locks and their scratch files.
     #[arg(
         long,
         value_name = "DIR",

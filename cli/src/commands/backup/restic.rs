@@ -37,7 +37,7 @@ const PARTIAL_HOST: &str = "cairn-partial";
 /// A tag needs the repository for itself, and another job's backup may take hours.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(12 * 3600);
 const LOCK_PAUSE_MAX: Duration = Duration::from_secs(60);
-const LOCKED: &[u8] = b"repository is already locked";
+const LOCKED: &[u8] = b"unable to create lock in backend: repository is already locked";
 
 const PATH_VARIABLES: [&str; 6] = [
     "RESTIC_REPOSITORY",
@@ -82,7 +82,10 @@ async fn attempt(command: &mut Command) -> Result<(Exit, bool)> {
         .context("restic has no output")?;
     let (mut lines, mut is_locked) = (tokio::io::BufReader::new(errors).split(b'\n'), false);
     while let Some(line) = lines.next_segment().await? {
-        is_locked |= line.windows(LOCKED.len()).any(|it| it == LOCKED);
+        is_locked |= line
+            .strip_prefix(b"Fatal: ")
+            .unwrap_or(&line)
+            .starts_with(LOCKED);
         if !is_locked {
             let _ = std::io::stderr().write_all(&[&line[..], b"\n"].concat());
         }
@@ -144,6 +147,11 @@ impl Restic {
                 command.env(name, std::path::absolute(OsStr::from_bytes(path))?);
             }
         }
+        if let Some(words) = env::var_os("RESTIC_PASSWORD_COMMAND").filter(|it| !it.is_empty()) {
+            let mut here = OsString::from(format!("env --chdir=/proc/{}/cwd ", std::process::id()));
+            here.push(words);
+            command.env("RESTIC_PASSWORD_COMMAND", here);
+        }
         // Otherwise restic stores every directory again whenever the mount has another device number.
         if VERSIONS_WITH_DEVICE_FEATURE.contains(&self.version)
             && env::var_os("RESTIC_FEATURES").is_none()
@@ -187,7 +195,7 @@ impl Storage for Restic {
         for state in State::ALL {
             command.args(["--tag", &self.tag(state)]);
         }
-        self.run(&mut command).await?.check()?;
+        process::run(&mut command).await?.check()?;
         output.rewind()?;
         let snapshots: Option<Vec<Snapshot>> = serde_json::from_reader(BufReader::new(output))
             .context("read restic's list of snapshots")?;
@@ -222,15 +230,14 @@ impl Storage for Restic {
         3
     }
 
-    /// The host of a snapshot cannot be changed.
-    fn must_know_of_gaps(&self) -> bool {
+    fn is_thinned_by_groups(&self) -> bool {
         true
     }
 
     async fn read_index(&self, backup: &Stored, output: File) -> Result<Exit> {
         let mut command = self.command("dump")?;
         command.args(["--no-lock", &backup.id, &format!("/{MANIFEST_NAME}")]);
-        self.run(command.stdout(output)).await
+        process::run(command.stdout(output)).await
     }
 
     async fn confirm(&self, backup: &Stored, state: State) -> Result<()> {
@@ -279,6 +286,6 @@ impl Storage for Restic {
         for member in members.unwrap_or_default() {
             command.arg("--include").arg(pattern(member));
         }
-        self.run(&mut command).await
+        process::run(&mut command).await
     }
 }

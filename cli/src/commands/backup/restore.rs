@@ -1,15 +1,18 @@
 //! `dfs backup restore`: runs the program in a private mount, and publishes what the index confirms.
 
 use std::ffi::OsString;
-use std::fs::File;
+use std::fs::{DirBuilder, File};
 use std::io::Write;
 use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use cairn_fuse_mount::{AccessTimes, Mount, MountConfig};
+use cairn_daemon::disk::{Disk, RealDisk};
+use cairn_fuse_mount::{AccessTimes, Mount, MountConfig, OwnerTranslation};
 use cairn_protocol::checksum::crc32c;
+use cairn_protocol::snapshot::export_inode;
 use cairn_transfer::backup::{self, Description, parse_name, temporary_file};
 use clap::Args;
 use tokio::runtime::Handle;
@@ -58,6 +61,35 @@ pub(super) struct Restore {
     manifest: Option<PathBuf>,
     #[command(flatten)]
     program: Program,
+}
+
+/// A program visits each file about once.
+const CACHE_BYTES: usize = 32 << 20;
+
+/// The `statfs` magic of tmpfs.
+const TMPFS: u32 = 0x0102_1994;
+
+/// With a journal, a mount commits many small files at once. A restore that is killed runs its program
+/// again, so this one is never replayed.
+struct ScratchJournal(PathBuf);
+
+impl ScratchJournal {
+    fn add_to(config: &mut MountConfig) -> Result<Self> {
+        let path = config.mountpoint.with_extension("journal");
+        let _ = std::fs::remove_dir_all(&path);
+        let made = DirBuilder::new().mode(0o700).create(&path);
+        made.with_context(|| path.display().to_string())?;
+        let is_in_memory = rustix::fs::statfs(&path)?.f_type as u32 == TMPFS;
+        config.has_plain_journal = !is_in_memory && !RealDisk.encryption(&path).is_verified();
+        config.journal = Some(path.clone());
+        Ok(Self(path))
+    }
+}
+
+impl Drop for ScratchJournal {
+    fn drop(&mut self) {
+        let _ = std::fs::remove_dir_all(&self.0);
+    }
 }
 
 /// Unmounts if this command is interrupted.
@@ -117,6 +149,10 @@ impl Restore {
                 let exit = self.write(global, config, &restore, &origin).await?;
                 match exit.check() {
                     Err(error) if restore.has_index() && !exit.was_killed() => {
+                        // If the storage has gone away, what is missing is not lost.
+                        if let Some((storage, _)) = &origin {
+                            storage.list().await?;
+                        }
                         complain(format!(
                             "{}; the index decides what is restored",
                             told(&error)
@@ -151,12 +187,22 @@ impl Restore {
         let client = cluster::connect(global, "dfs backup restore", |_| {}).await?;
         let resumes = origin.as_ref().is_none_or(|it| it.0.resumes());
         let (top, runtime) = (config.mountpoint.clone(), Handle::current());
-        let directory = top.join(restore.admit(&client, resumes).await?);
+        let ((name, inode), (users, groups)) =
+            (restore.admit(&client, resumes).await?, restore.ids());
+        let directory = top.join(name);
+        config.owners = Some(OwnerTranslation { users, groups });
         config.directory = Some(restore.private_directory().to_vec());
-        config.access_times = AccessTimes::Off;
+        (config.access_times, config.cache_bytes) = (AccessTimes::Off, CACHE_BYTES);
+        let _journal = ScratchJournal::add_to(&mut config)?;
         let mut mounted = Mounted(Some(
             spawn_blocking(move || Mount::start(client, config, runtime)).await??,
         ));
+        // The mount has found its directory by a path, which another user may be able to change.
+        let shown = tokio::fs::symlink_metadata(&directory).await?;
+        ensure!(
+            shown.ino() == export_inode(inode.0),
+            "the private directory has been replaced"
+        );
         let exit = match origin {
             Some((storage, stored)) => storage.extract(stored, restore.members(), &directory).await,
             None => self.program.run_in(&directory).await,

@@ -9,7 +9,9 @@ use anyhow::{Context, Result, bail, ensure};
 use cairn_client::FileSystem;
 use cairn_fuse_mount::{BackupFiles, MountConfig, SnapshotFs, SnapshotMount};
 use cairn_protocol::snapshot::live_inode;
-use cairn_transfer::backup::{Backup, Index, parse_name, record_failure, temporary_file};
+use cairn_transfer::backup::{
+    Backup, Description, Index, parse_name, record_failure, temporary_file,
+};
 use clap::Args;
 use tokio::process::Command;
 use tokio::runtime::Handle;
@@ -119,8 +121,12 @@ impl<'a> Source<'a> {
 }
 
 /// Removes the pending backups. One that stays lacks the job's tag or name, and so never counts.
-async fn discard_pending(storage: &dyn Storage, all: &[Stored]) {
-    for stored in all.iter().filter(|it| it.state == State::Pending) {
+async fn discard_pending(storage: &dyn Storage, all: &[Stored], run_ms: u64) {
+    // The retention may have deleted the last complete backup in favour of a killed run's.
+    let is_needed =
+        storage.is_thinned_by_groups() && all.iter().all(|it| it.state != State::Complete);
+    let pending = all.iter().filter(|it| it.state == State::Pending);
+    for stored in pending.filter(|it| it.run_ms == run_ms || !is_needed) {
         if let Err(error) = storage.discard(stored).await {
             complain(format!(
                 "cannot remove the unfinished backup {}: {}",
@@ -128,6 +134,24 @@ async fn discard_pending(storage: &dyn Storage, all: &[Stored]) {
                 told(&error)
             ));
         }
+    }
+}
+
+/// After a disaster, a timer may start the job on an empty directory before anything is restored.
+async fn check_continues(
+    source: &Source<'_>,
+    storage: &dyn Storage,
+    earlier: &[Stored],
+) -> Result<()> {
+    let Some(newest) = earlier.iter().rfind(|it| it.state == State::Complete) else {
+        return Ok(());
+    };
+    let copy = temporary_file()?;
+    storage.read_index(newest, copy.try_clone()?).await?;
+    match Description::read(copy) {
+        Ok(Description::Index(index)) => source.index.check_continues(&index, source.has_data),
+        // A damaged backup must not prevent a new one.
+        _ => Ok(()),
     }
 }
 
@@ -144,8 +168,8 @@ async fn store(source: &Source<'_>, storage: &dyn Storage) -> Result<()> {
         _ => exit.check(),
     };
     is_stored(&exit)?;
-    if source.is_partial() && !was_partial && storage.must_know_of_gaps() {
-        discard_pending(storage, &storage.list().await?).await;
+    if source.is_partial() && !was_partial && storage.is_thinned_by_groups() {
+        discard_pending(storage, &storage.list().await?, run_ms).await;
         exit = storage.store(&source.directory, run_ms, true).await?;
         source.check().await?;
         is_stored(&exit)?;
@@ -207,13 +231,17 @@ impl Run {
                     .run_program(&Source::mount(fs, &backup, config).await?)
                     .await;
             };
-            discard_pending(&*storage, &earlier).await;
-            let stored = store(&Source::mount(fs, &backup, config).await?, &*storage).await;
+            discard_pending(&*storage, &earlier, backup.run_ms()).await;
+            let source = Source::mount(fs, &backup, config).await?;
+            if backup.is_first() {
+                check_continues(&source, &*storage, &earlier).await?;
+            }
+            let stored = store(&source, &*storage).await;
             if stored.is_err()
                 && backup.is_current().await
                 && let Ok(all) = storage.list().await
             {
-                discard_pending(&*storage, &all).await;
+                discard_pending(&*storage, &all, backup.run_ms()).await;
             }
             stored
         };

@@ -100,10 +100,7 @@ fn choose<'a>(all: &'a [Stored], job: &str, from: Option<&str>) -> Result<&'a St
         let is_named = |it: &&Stored| {
             it.name() == from || it.id == from || (is_short_id && it.id.starts_with(from))
         };
-        let found = all
-            .iter()
-            .filter(|it| it.state != State::Pending)
-            .rfind(is_named);
+        let found = all.iter().rfind(is_named);
         return found.with_context(|| {
             format!("the job {job} has no backup {from:?} there: give its time as `dfs backup ls --json` shows it, the id of restic's snapshot, or the name of the archive")
         });
@@ -131,8 +128,9 @@ pub(super) trait Storage: Send + Sync {
     /// The status with which the program says that it has stored all but some unreadable files.
     fn status_after_unreadable_files(&self) -> i32;
 
-    /// Whether a backup can become partial only if `store` was told so.
-    fn must_know_of_gaps(&self) -> bool;
+    /// Whether the program's own retention counts a backup among the complete ones, whatever its state,
+    /// unless `store` was told that it is partial.
+    fn is_thinned_by_groups(&self) -> bool;
 
     async fn read_index(&self, backup: &Stored, output: File) -> Result<Exit>;
 

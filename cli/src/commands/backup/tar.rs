@@ -143,7 +143,7 @@ impl Storage for Tar {
         2
     }
 
-    fn must_know_of_gaps(&self) -> bool {
+    fn is_thinned_by_groups(&self) -> bool {
         false
     }
 

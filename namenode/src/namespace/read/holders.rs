@@ -7,12 +7,13 @@ use super::mirrors::is_any_below;
 use crate::store::{self, Read, StoreError};
 
 /// The names that a search of the tree may read. In a larger tree, the answer is yes.
-const SEARCHED_NAMES_MAX: usize = 200_000;
+const SEARCHED_NAMES_MAX: usize = 2_000_000;
 
 /// A directory's holder keeps its changes even after its delegation has passed to another session.
 fn is_held(read: &impl Read, id: InodeId, session: SessionId) -> Result<bool, StoreError> {
     let record = store::inode::get(read, id)?;
-    Ok(record.is_some_and(|it| [it.delegated_to, it.former_holder].contains(&session.0)))
+    Ok(record
+        .is_some_and(|it| it.delegated_to == session.0 || it.former_holders.contains(&session.0)))
 }
 
 /// Whether `top` or a directory below it is or was delegated to the session. `seen` has the inodes

@@ -65,7 +65,7 @@ fn describe(read: &impl Read, node: &Node) -> Result<InodeProperties, StoreError
         moved_into_index: _,
         moved_ms: _,
         delegated_to: _,
-        former_holder: _,
+        former_holders: _,
         delegation_round: _,
         shared_holders: _,
         recalled_ms: _,

@@ -7,6 +7,7 @@ import re
 import shlex
 import signal
 import stat
+import struct
 import sys
 import urllib.request
 from pathlib import Path
@@ -181,6 +182,10 @@ def an_unchanged_tree_is_not_read_and_a_lost_chunk_makes_a_backup_partial():
     with (dfs.top / "data/large").open("r+b") as overwritten:
         os.pwrite(overwritten.fileno(), b"cut", 1000)
     run(RESTIC, "init")
+    # This script exists only in the operator's directory, and not among the users' files.
+    (WORK / "password.sh").write_text("echo secret")
+    del dfs.env["RESTIC_PASSWORD"]
+    dfs.env["RESTIC_PASSWORD_COMMAND"] = "sh password.sh"
     dfs("backup run nightly /data --restic")
     file = dfs.top / "data/setuid"
     before = file.stat()
@@ -296,6 +301,43 @@ def reseal(text):
     return f'{above}"sha256":"{hashlib.sha256(above.encode()).hexdigest()}"}}\n'
 
 
+def crc32c(data):
+    value = 0xFFFFFFFF
+    for byte in data:
+        value ^= byte
+        for _ in range(8):
+            value = value >> 1 ^ 0x82F63B78 * (value & 1)
+    return value ^ 0xFFFFFFFF
+
+
+def a_backup_of_format_1_gets_the_ids_of_a_new_cluster():
+    ada, tree = 2_100_000_037, WORK / "tree"
+    tree.mkdir()
+    (tree / "f").write_text("data")
+    os.chown(tree / "f", ada, 0)
+    totals = dict.fromkeys(["directories", "others", "with_acl", "hidden"], 0)
+    contents = {
+        "job": "nightly",
+        "cluster": [1] * 16,
+        "path": "/data",
+        "time_ms": 1,
+        "totals": totals | {"files": 1, "bytes": 4, "users": {ada: 1}, "groups": {}},
+        "allocated_bytes": 4,
+        "top": {"mode": 0o750, "uid": ada, "gid": 0, "mtime_ns": 5, "xattrs": []},
+        "names": {ada: {"name": "ada", "is_group": False, "identities": []}},
+        "directories": [],
+    }
+    compact = json.dumps(contents, sort_keys=True, separators=(",", ":"))
+    for file in (MANIFEST, tree / ".cairn-backup.json"):
+        file.write_text(json.dumps({"format": 1, "crc32c": crc32c(compact.encode()), "contents": contents}))
+    run("tar", "-cf", ARCHIVE, "-C", tree, ".")
+    dfs = Cluster("cluster")
+    dfs.refused("other owners", f"{RESTORE} /data -- {EXTRACT} --no-same-owner")
+    dfs.refused("files instead of", f"{RESTORE} /less -- {EXTRACT} --exclude=f")
+    dfs(f"{RESTORE} /data -- {EXTRACT}")
+    assert dfs("stat -c %U:%a /data /data/f").split() == ["ada:750", "ada:644"]
+
+
 def a_doubtful_restore_publishes_nothing():
     dfs = Cluster("cluster", secure=True)
     load(dfs)
@@ -329,6 +371,7 @@ def a_doubtful_restore_publishes_nothing():
     dfs("quota clear /home")
     for cause, program in [
         ("has restored no file", "true"),
+        ("status 130", shell(f"{EXTRACT} ./large ./deep/link; exit 130")),
         ("killed by signal 9", shell(f"{EXTRACT}; chmod 777 .; kill -9 $$")),
     ]:
         dfs.refused(cause, f"{RESTORE} /home/new -- {program}")
@@ -346,10 +389,19 @@ def a_doubtful_restore_publishes_nothing():
     dfs(f"{RESTORE} /home/new -- {EXTRACT}")
     assert differences(WORK / "original", dfs.top / "home/new") == ""
 
+    dfs("chmod 700 /home")
+    dfs(f"backup run home /home/new {ON_TAPE}")
+    dfs.refused("kept other users out", f"backup restore home /check {ON_TAPE}")
+    dfs(f"backup restore home /home/check {ON_TAPE}")
+
     dfs("admin retire-name bob")
     dfs(f"backup run nightly /data {ON_TAPE}")
     other = Cluster("other")
     taken = other.ids("eve", "mallory", "trent", group="others")
+    other("mkdir /data /else")
+    other.refused("from another cluster", f"backup run nightly /data {ON_TAPE}")
+    other("backup rm nightly")
+    other.refused("backups of /data under the name", f"backup run nightly /else {ON_TAPE}")
     other(f"backup restore nightly /data {ON_TAPE}")
     owner = other("stat -c %u /data").strip()
     assert int(owner) not in [0, *taken.values()]
@@ -427,6 +479,21 @@ def no_name_or_size_blocks_a_backup():
             file.seek(offset)
             file.write(b"data")
         file.truncate(size)
+    for name in range(50):
+        with (top / f"ab/{name}").open("wb") as file:
+            file.truncate((5 << 30) + name)
+    (top / "ab/repository is already locked").symlink_to(os.fsdecode(b"\xff" * 2000))
+    os.setxattr(top / "ab", "user.large", bytes(60_000))
+    # A user can name ids that the cluster has not assigned.
+    entries = [
+        (1, 7, -1),
+        *((2, 4, 2_100_000_100 + it) for it in range(400)),
+        (4, 5, -1),
+        (16, 5, -1),
+        (32, 0, -1),
+    ]
+    value = struct.pack("<I", 2) + b"".join(struct.pack("<HHi", *it) for it in entries)
+    os.setxattr(top / "ab", "system.posix_acl_access", value)
     run(RESTIC, "init")
     for job, storage in STORAGE.items():
         dfs(f"backup run {job} /data {storage}")
@@ -445,6 +512,11 @@ def no_name_or_size_blocks_a_backup():
                     size,
                 )
                 assert [os.pread(holes.fileno(), 6, it - 1) for it in (5, size // 2)] == [b"\0data\0"] * 2
+
+    other = Cluster("other")
+    other(f"backup restore tar /data {ON_TAPE}")
+    other(f"backup verify tar /data {ON_TAPE}")
+    assert other.ids("first", group="group")["first"] == 2_100_000_002
 
     # A plain extraction keeps the times, and shows the index and the moved names to root alone.
     [archive] = TAPE.iterdir()

@@ -53,6 +53,7 @@ cases! {
     the_guide_works_as_written
     a_failed_run_records_no_success
     a_killed_run_takes_its_program_with_it
+    a_backup_of_format_1_gets_the_ids_of_a_new_cluster
     a_doubtful_restore_publishes_nothing
     a_restore_names_what_is_wrong_and_publishes_the_rest
     no_name_or_size_blocks_a_backup

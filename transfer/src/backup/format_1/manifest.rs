@@ -101,7 +101,7 @@ impl Manifest {
             path: self.path.clone(),
             time_ms: self.time_ms,
             names: self.names.clone(),
-            gaps: Vec::new(),
+            ..index::Manifest::default()
         }
     }
 

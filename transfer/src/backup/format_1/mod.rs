@@ -14,6 +14,7 @@ use serde::Deserialize;
 pub use self::manifest::Manifest;
 use super::checksums::Checksums;
 use super::index::{Entry, Index, Writer};
+use super::names::Translation;
 use super::walk::{Found, Walk};
 use crate::paths::found;
 
@@ -57,6 +58,22 @@ impl Totals {
                 *counts.entry(id).or_default() += 1;
             }
         }
+    }
+
+    /// The totals of a faithful copy whose owners have this cluster's ids.
+    fn translated(mut self, translation: &Translation) -> Self {
+        let maps = [
+            (&mut self.users, &translation.users),
+            (&mut self.groups, &translation.groups),
+        ];
+        for (counts, map) in maps {
+            for (id, count) in std::mem::take(counts) {
+                if let Some(id) = map.get(&id).filter(|it| is_table_id(**it)) {
+                    *counts.entry(*id).or_default() += count;
+                }
+            }
+        }
+        self
     }
 
     /// Says how these totals differ from those of the backup, if they do.
@@ -108,8 +125,14 @@ impl Manifest {
             .collect();
     }
 
-    /// Checks the tree that the program has restored, and describes it.
-    pub(super) async fn index(&self, fs: &FileSystem, top: &Attributes) -> Result<Index> {
+    /// Checks the tree that the program has restored, and describes it. The program's mount has
+    /// translated the owners, so the index has this cluster's ids.
+    pub(super) async fn index(
+        &self,
+        fs: &FileSystem,
+        top: &Attributes,
+        translation: &Translation,
+    ) -> Result<Index> {
         self.remove_own_copy(fs, top).await?;
         let directories =
             BTreeMap::from_iter(self.directories.iter().map(|it| (it.path.bytes(), it)));
@@ -130,9 +153,12 @@ impl Manifest {
                 entry.rules.snapshots = directory.snapshots;
                 entry.rules.expiry.clone_from(&directory.expiry);
             }
+            if found.depth == 0 {
+                translation.apply(&mut entry)?;
+            }
             writer.push(&entry)?;
         }
-        if let Some(difference) = totals.difference(&self.totals) {
+        if let Some(difference) = totals.difference(&self.totals.clone().translated(translation)) {
             bail!(
                 "the restored tree has {difference}. For a backup of release 0.5.0, the program must restore \
                  every file, with numeric owners, ACLs and all extended attributes"

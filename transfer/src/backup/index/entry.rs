@@ -291,6 +291,7 @@ impl Entry {
                 }
             }
             entries.sort_by_key(|it| it.tag);
+            entries.dedup_by_key(|it| it.tag);
             *value = Text::new(&acl::encode(entries));
         }
     }
@@ -309,6 +310,9 @@ pub(crate) struct Manifest {
     pub(crate) names: BTreeMap<u32, Option<Name>>,
     /// Why the snapshot itself was incomplete.
     pub(crate) gaps: Vec<String>,
+    /// Only a directory above the top kept some users out of it.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) is_shielded: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -209,6 +209,21 @@ impl Index {
         }
     }
 
+    /// For a job's first run, fails if it would displace the backups of another job of the same name.
+    pub fn check_continues(&self, earlier: &Self, has_data: bool) -> Result<()> {
+        let (own, other) = (&self.manifest, &earlier.manifest);
+        let (job, path) = (&own.job, escape(other.path.bytes()));
+        ensure!(
+            own.path == other.path,
+            "the storage has backups of {path} under the name {job}: choose another name"
+        );
+        ensure!(
+            has_data || own.cluster == other.cluster,
+            "{path} has no data, and the storage has backups of the job {job} from another cluster: restore one first, or choose another name"
+        );
+        Ok(())
+    }
+
     /// Passes the path in the cluster and the live inode of each name of these inodes.
     pub fn find(&self, inodes: &BTreeSet<u64>, mut visit: impl FnMut(&[u8], u64)) -> Result<()> {
         let mut entries = self.entries()?;

@@ -26,6 +26,8 @@ use crate::paths::found;
 
 /// The entries that are in memory at once: as many as a page of a listing has.
 const BATCH_ENTRIES: usize = 1000;
+/// Of their paths and extended attributes.
+const BATCH_BYTES: usize = 16 << 20;
 /// The names that one transaction moves into place.
 const TRANSACTION_NAMES: usize = 250;
 
@@ -84,7 +86,7 @@ pub(super) struct Builder<'a> {
     has_restored_data: bool,
 }
 
-fn attribute_change(entry: &Entry) -> AttributeChange {
+pub(super) fn attribute_change(entry: &Entry) -> AttributeChange {
     AttributeChange {
         mode: Some(entry.mode).filter(|_| entry.kind != InodeKind::Symlink),
         uid: Some(entry.uid),
@@ -95,7 +97,7 @@ fn attribute_change(entry: &Entry) -> AttributeChange {
     }
 }
 
-async fn set_xattrs(fs: &FileSystem, inode: InodeId, entry: &Entry) -> Result<()> {
+pub(super) async fn set_xattrs(fs: &FileSystem, inode: InodeId, entry: &Entry) -> Result<()> {
     for (name, value) in &entry.xattrs {
         let set = fs.set_xattr(inode, name.bytes(), value.bytes(), XattrMode::Set, false);
         set.await.context("set an extended attribute")?;
@@ -174,20 +176,31 @@ impl<'a> Builder<'a> {
         mut self,
         index: &Index,
         selection: &Selection,
-        translation: &Translation,
+        translation: Option<&Translation>,
     ) -> Result<Outcome> {
         let (mut entries, mut outcome) = (index.entries()?, Outcome::default());
         let (mut open, mut wants_data) = (Vec::<Arc<Item>>::new(), false);
         loop {
             let (mut batch, mut closed) = (Vec::new(), Vec::new());
-            while batch.len() < BATCH_ENTRIES
-                && let Some(mut named) = entries.next()?
-            {
+            let (mut bytes, mut is_last) = (0, false);
+            while batch.len() < BATCH_ENTRIES && bytes < BATCH_BYTES {
+                let Some(mut named) = entries.next()? else {
+                    is_last = true;
+                    break;
+                };
                 if !selection.needs(&named.path) {
                     continue;
                 }
-                translation.apply(&mut named.entry)?;
+                if let Some(translation) = translation {
+                    translation.apply(&mut named.entry)?;
+                }
                 let (entry, made) = (&named.entry, Arc::new(OnceLock::new()));
+                bytes += named.path.len()
+                    + entry
+                        .xattrs
+                        .iter()
+                        .map(|it| it.1.bytes().len())
+                        .sum::<usize>();
                 wants_data |= entry.size > 0;
                 if entry.rules != Rules::default() {
                     outcome
@@ -208,7 +221,6 @@ impl<'a> Builder<'a> {
                 open.extend(item.named.entry.is_directory().then(|| item.clone()));
                 batch.push(item);
             }
-            let is_last = batch.len() < BATCH_ENTRIES;
             if is_last {
                 closed.append(&mut open);
             }

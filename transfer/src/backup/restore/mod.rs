@@ -14,19 +14,23 @@ mod plan;
 mod rules;
 mod staging;
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, bail, ensure};
-use cairn_client::{AttributeChange, FileSystem, InodeId, WriteOptions, file_time, join};
+use cairn_client::{
+    FileSystem, InodeId, InodeProperties, Place, Property, StoragePolicy, WriteOptions,
+};
 use cairn_protocol::space::size_with_unit;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use self::build::{Builder, finish_directory};
+use self::build::{Builder, attribute_change, finish_directory, set_xattrs};
 use self::faults::Faults;
 use self::plan::{Plan, Selection};
 use self::staging::{BUILT, COPY, PRIVATE, Staging, TREE, Target};
-use super::index::{Description, Entry, Index, Manifest, Named, Rules, Text, below};
+use super::index::{Description, Entry, Index, Manifest, Named, Rules, Text};
+use super::job::is_shielded;
 use super::names::{self, Translation};
 use crate::observer::Observer;
 use crate::paths::{found, parent};
@@ -72,7 +76,7 @@ async fn check_space(
         allowances
             .iter()
             .all(|(left, wanted)| left.is_none_or(|it| it.remaining() >= *wanted)),
-        "{}: Disk quota exceeded: the backup has {needed} in {} names",
+        "{}: Disk quota exceeded: the restore needs {needed} and {} names",
         escape(&above),
         plan.name_count
     );
@@ -146,6 +150,17 @@ impl Restore {
             }
         }
         if earlier.is_none() {
+            // An existing target stays only if a part is restored into it.
+            let above = match selection.is_whole() {
+                true => parent(&target.path),
+                false => target.path.clone(),
+            };
+            ensure!(
+                !manifest.is_shielded || is_shielded(&fs, &above).await?,
+                "a directory above {} kept other users out, and none above {} does: restore below one that you make with `dfs mkdir -m 700`",
+                escape(manifest.path.bytes()),
+                escape(&target.path)
+            );
             check_space(&fs, &target, &plan, &*observer).await?;
         }
         manifest.names.retain(|id, _| plan.ids.contains(id));
@@ -195,22 +210,58 @@ impl Restore {
     }
 
     /// Prepares the program's working directory, and ties the client of its mount to this attempt.
-    /// Returns its name in the private directory. With `resumes`, the files of an earlier attempt stay.
-    pub async fn admit(&self, client: &FileSystem, resumes: bool) -> Result<&'static str> {
+    /// Returns its name in the private directory, and its inode. With `resumes`, the files of an earlier
+    /// attempt stay.
+    pub async fn admit(
+        &self,
+        client: &FileSystem,
+        resumes: bool,
+    ) -> Result<(&'static str, InodeId)> {
         self.staging.admit(client).await?;
         found(self.fs.remove_tree(self.staging.place(TREE)).await)?;
-        if !resumes || found(self.fs.stat_link(self.staging.place(COPY)).await)?.is_none() {
-            self.staging.renew(COPY).await?;
-        }
+        let top = match found(self.fs.stat_link(self.staging.place(COPY)).await)? {
+            Some(earlier) if resumes => earlier.inode.into(),
+            _ => self.staging.renew(COPY).await?.inode.into(),
+        };
         // Files are then converted while others arrive. The build reports a policy that is refused.
-        let top = join(&self.staging.path, COPY.as_bytes());
         for (place, policy) in &self.plan.policies {
-            let path = below(&top, place);
-            if self.fs.mkdir_all(&path, PRIVATE).await.is_ok() {
-                let _ = self.fs.set_storage_policy(path, Some(*policy)).await;
-            }
+            let _ = self.set_policy(top, place, *policy).await;
         }
-        Ok(COPY)
+        Ok((COPY, top))
+    }
+
+    async fn set_policy(
+        &self,
+        mut directory: InodeId,
+        path: &[u8],
+        policy: StoragePolicy,
+    ) -> Result<()> {
+        for name in path.split(|it| *it == b'/').filter(|it| !it.is_empty()) {
+            let place = Place::entry(directory, name);
+            directory = match found(self.fs.stat_link(&place).await)? {
+                Some(earlier) => earlier.inode.into(),
+                None => self.fs.mkdir(place, PRIVATE).await?.inode.into(),
+            };
+        }
+        let values = InodeProperties {
+            storage_policy: Some(policy),
+            ..InodeProperties::default()
+        };
+        let mask = [Property::StoragePolicy];
+        Ok(self
+            .fs
+            .set_properties(directory, &values, &mask)
+            .await
+            .map(drop)?)
+    }
+
+    /// This cluster's ids for the backup's users, and for its groups. Programs set owners, and a
+    /// cluster refuses an id that it has not assigned.
+    pub fn ids(&self) -> (HashMap<u32, u32>, HashMap<u32, u32>) {
+        (
+            self.translation.users.clone(),
+            self.translation.groups.clone(),
+        )
     }
 
     /// Builds the tree and publishes it. Returns how many names and settings it has reported as left out.
@@ -220,13 +271,16 @@ impl Restore {
             None => self.build().await?,
         };
         let (fs, count_before) = (&self.fs, self.faults.count());
+        // The root's permissions may be all that protects the names in it.
+        if let Some(root) = &built.root {
+            set_xattrs(fs, InodeId::ROOT, root).await?;
+            fs.set_attributes(InodeId::ROOT, attribute_change(root))
+                .await?;
+        }
         for part in &built.parts {
             self.staging.publish(&self.target, part.bytes()).await?;
         }
-        let mtime_ns = built
-            .root
-            .as_ref()
-            .map(|it| file_time::encode_clamped(it.mtime_ns));
+        let root_attributes = built.root.as_ref().map(attribute_change);
         if let Some(entry) = built.root {
             let named = Named {
                 entry,
@@ -238,16 +292,12 @@ impl Restore {
         for (path, rules) in &built.rules {
             rules::set(fs, &self.faults, &self.target, (path.bytes(), rules)).await?;
         }
-        for id in &self.translation.placeholders {
-            let retired = fs.retire_name(*id).await;
+        if let Some(id) = self.translation.placeholder {
+            let retired = fs.retire_name(id).await;
             self.faults.check(b"", retired.context("a retired owner"))?;
         }
         self.staging.remove().await?;
-        if mtime_ns.is_some() {
-            let change = AttributeChange {
-                mtime_ns,
-                ..AttributeChange::default()
-            };
+        if let Some(change) = root_attributes {
             fs.set_attributes(InodeId::ROOT, change).await?;
         }
         Ok(built.fault_count + self.faults.count() - count_before)
@@ -258,7 +308,7 @@ impl Restore {
         let built = match &self.description {
             Description::Index(index) => self.build_from(index, &self.plan, copy.inode).await?,
             Description::Totals(old) => {
-                let index = old.index(&self.fs, &copy).await?;
+                let index = old.index(&self.fs, &copy, &self.translation).await?;
                 let plan = Plan::of(&index, &self.selection, self.target.is_root())?;
                 self.build_from(&index, &plan, copy.inode).await?
             }
@@ -273,9 +323,8 @@ impl Restore {
     async fn build_from(&self, index: &Index, plan: &Plan, copy: u64) -> Result<Built> {
         let tree = self.staging.renew(TREE).await?.inode.into();
         let builder = Builder::new(&self.fs, &self.faults, tree, copy.into()).await?;
-        let outcome = builder
-            .run(index, &self.selection, &self.translation)
-            .await?;
+        let translation = self.has_index().then_some(&self.translation);
+        let outcome = builder.run(index, &self.selection, translation).await?;
         if outcome.has_no_data {
             bail!("the program has restored no file rightly");
         }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Result, ensure};
-use cairn_client::StoragePolicy;
+use cairn_client::{InodeKind, StoragePolicy};
 
 use crate::backup::index::{Index, Named, below, is_name};
 use crate::text::escape;
@@ -106,7 +106,12 @@ impl Plan {
                     .bytes
                     .saturating_add(entry.size.saturating_sub(entry.hole_bytes));
             }
-            plan.name_count += 1;
+            // Only a plain file is moved from the program's copy. Any other name exists twice for a while.
+            plan.name_count += if entry.kind == InodeKind::File && !entry.is_linked {
+                1
+            } else {
+                2
+            };
             let policy = entry.properties.storage_policy();
             plan.policies
                 .extend(policy.map(|it| (entry.place().to_vec(), it)));

@@ -143,6 +143,11 @@ impl Staging {
             owner => owner?,
         };
         ensure!(
+            !owner.is_empty(),
+            "{} is in the way: move it aside with `dfs mv`",
+            escape(&path)
+        );
+        ensure!(
             owner == id.as_bytes(),
             "{0} belongs to the restore of another backup or part: unless that is running, remove it with `dfs rm -r {0}`",
             escape(&path)
@@ -228,7 +233,11 @@ impl Staging {
         Ok(())
     }
 
+    /// The owner of the directory above may have put something else at its path.
     pub(super) async fn remove(&self) -> Result<()> {
-        Ok(self.fs.remove_tree(&self.path).await.map(drop)?)
+        for name in [COPY, TREE, BUILT, LOCK] {
+            found(self.fs.remove_tree(self.place(name)).await)?;
+        }
+        Ok(self.fs.rmdir(&self.path).await.map(drop)?)
     }
 }
