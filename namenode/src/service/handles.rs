@@ -10,6 +10,7 @@ use cairn_protocol::snapshot::{is_read_only, slot};
 use cairn_protocol::user_token::UserTokenKey;
 
 use super::principal::{Principal, user_token_key};
+use super::tokens::key_dropped;
 use super::{NamenodeService, internal};
 use crate::store::{Read, Store, snapshot};
 
@@ -52,15 +53,23 @@ impl NamenodeService {
             {
                 Handles::Needless
             }
-            Some((id, _)) => {
-                let store = self.group.state().store();
-                let cluster = store.snapshot().cluster_record().map_err(internal)?;
-                let key =
-                    user_token_key(&cluster, id).ok_or_else(|| super::tokens::key_dropped(id))?;
-                Handles::Of(Arc::new(HandleKey::new(&key, id)), store)
-            }
+            Some((id, _)) => Handles::Of(self.handle_key(id)?, self.group.state().store()),
         };
         Ok((caller, handles))
+    }
+
+    /// The key for the handles of a token that has just been verified. It never changes while the
+    /// token is valid.
+    fn handle_key(&self, token: u64) -> Result<Arc<HandleKey>, RpcError> {
+        if let Some(key) = self.handle_keys.get(&token) {
+            return Ok(key);
+        }
+        let store = self.group.state().store();
+        let cluster = store.snapshot().cluster_record().map_err(internal)?;
+        let key = user_token_key(&cluster, token).ok_or_else(|| key_dropped(token))?;
+        let key = Arc::new(HandleKey::new(&key, token));
+        self.handle_keys.insert(token, key.clone());
+        Ok(key)
     }
 }
 

@@ -59,9 +59,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use cairn_daemon::Clock;
 use cairn_daemon::audit::AuditLog;
+use cairn_daemon::cache::ExpiringCache;
 use cairn_daemon::config::HdfsAddresses;
 use cairn_daemon::telemetry::Metrics;
 use cairn_daemon::users::NameService;
+use cairn_protocol::inode_handle::HandleKey;
 use cairn_protocol::messages::admin::SlowRequest;
 use cairn_protocol::messages::common::{CertificateExpiry, FailureInfo};
 use cairn_protocol::net::{Proof, Role};
@@ -164,6 +166,8 @@ pub(crate) struct NamenodeService {
     name_service: NameService,
     logins: login::Logins,
     security: Security,
+    /// By token id.
+    handle_keys: ExpiringCache<u64, Arc<HandleKey>>,
     /// Whether a datanode lacks the encryption that is required, and when that was looked up.
     has_plain_volume: Mutex<Option<(tokio::time::Instant, bool)>>,
     load: load::Load,
@@ -209,6 +213,7 @@ impl NamenodeService {
             name_service: NameService::default(),
             logins: login::Logins::default(),
             security: Security::default(),
+            handle_keys: ExpiringCache::default(),
             has_plain_volume: Mutex::default(),
             load: load::Load::new(),
             waiting_changes: slow::Waiting::default(),
