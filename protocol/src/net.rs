@@ -13,6 +13,7 @@ pub mod lookup_gate;
 mod openness;
 #[cfg(not(cairn_sim))]
 mod race;
+mod read_ahead;
 #[cfg(not(cairn_sim))]
 mod reservation;
 #[cfg(not(cairn_sim))]

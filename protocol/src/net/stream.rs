@@ -5,9 +5,11 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio_rustls::TlsStream;
 
+use super::read_ahead::ReadAhead;
 use super::{Certificate, OwnedReadHalf, OwnedWriteHalf, TcpStream};
+
+type TlsStream = tokio_rustls::TlsStream<ReadAhead<TcpStream>>;
 
 /// A connection.
 #[derive(Debug)]
@@ -15,7 +17,7 @@ pub enum Stream {
     /// In the clear.
     Plain(TcpStream),
     /// Under TLS.
-    Tls(Box<TlsStream<TcpStream>>),
+    Tls(Box<TlsStream>),
 }
 
 impl Stream {
@@ -54,7 +56,7 @@ pub enum ReadHalf {
     /// In the clear.
     Plain(OwnedReadHalf),
     /// Under TLS.
-    Tls(tokio::io::ReadHalf<TlsStream<TcpStream>>),
+    Tls(tokio::io::ReadHalf<TlsStream>),
 }
 
 /// The direction away from this process.
@@ -63,7 +65,7 @@ pub enum WriteHalf {
     /// In the clear.
     Plain(OwnedWriteHalf),
     /// Under TLS.
-    Tls(tokio::io::WriteHalf<TlsStream<TcpStream>>),
+    Tls(tokio::io::WriteHalf<TlsStream>),
 }
 
 /// Registers a split connection with the current runtime, which then gets its wake-ups.
@@ -78,7 +80,7 @@ pub(crate) fn reregister(read: ReadHalf, write: WriteHalf) -> io::Result<(ReadHa
         }
         (ReadHalf::Tls(read), WriteHalf::Tls(write)) => {
             let mut stream = read.unsplit(write);
-            *stream.get_mut().0 = duplicate(stream.get_ref().0)?;
+            stream.get_mut().0.socket = duplicate(&stream.get_ref().0.socket)?;
             Stream::Tls(Box::new(stream))
         }
         _ => {

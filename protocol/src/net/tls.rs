@@ -17,12 +17,16 @@ use tokio::sync::watch;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
 use super::enrolment::{Anchor, EnrolmentVerifier};
+use super::read_ahead::ReadAhead;
 use super::{Openness, Stream, TcpStream};
 use crate::join_token::{Fingerprint, machine_id};
 use crate::{ErrorCode, Failure};
 
 /// The first byte of every TLS connection; none of our frames and no HTTP request starts with it.
 const HANDSHAKE_RECORD: u8 = 0x16;
+
+/// Most encrypted bytes that wait for one system call. They are freed once they are sent.
+const SEND_BYTES_MAX: usize = 256 << 10;
 
 /// What a certificate entitles its owner to be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -354,13 +358,14 @@ impl Tls {
             Failure::new(ErrorCode::InvalidArgument, message)
         })?;
         let connector = TlsConnector::from(self.configs().dial);
-        let stream = match connector.connect(name, stream).await {
+        let mut stream = match connector.connect(name, ReadAhead::new(stream)).await {
             Ok(stream) => stream,
             Err(error) if matches!(tls_error(&error), Some(rustls::Error::InvalidMessage(_))) => {
                 return Ok(None);
             }
             Err(error) => return Err(explain(address, &error)),
         };
+        stream.get_mut().1.set_buffer_limit(Some(SEND_BYTES_MAX));
         let proof = proof(stream.get_ref().1.peer_certificates());
         Ok(Some((
             Stream::Tls(Box::new(TlsStream::Client(stream))),
@@ -399,7 +404,9 @@ async fn accept(
     stream: TcpStream,
 ) -> io::Result<(Stream, Proof)> {
     let config = config.ok_or_else(|| io::Error::other("no certificate is configured"))?;
-    let stream = TlsAcceptor::from(config).accept(stream).await?;
+    let acceptor = TlsAcceptor::from(config);
+    let mut stream = acceptor.accept(ReadAhead::new(stream)).await?;
+    stream.get_mut().1.set_buffer_limit(Some(SEND_BYTES_MAX));
     let proof = proof(stream.get_ref().1.peer_certificates());
     Ok((Stream::Tls(Box::new(TlsStream::Server(stream))), proof))
 }
