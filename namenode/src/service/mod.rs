@@ -63,6 +63,7 @@ use cairn_daemon::cache::ExpiringCache;
 use cairn_daemon::config::HdfsAddresses;
 use cairn_daemon::telemetry::Metrics;
 use cairn_daemon::users::NameService;
+use cairn_protocol::ids::InodeId;
 use cairn_protocol::inode_handle::HandleKey;
 use cairn_protocol::messages::admin::SlowRequest;
 use cairn_protocol::messages::common::{CertificateExpiry, FailureInfo};
@@ -81,6 +82,7 @@ use crate::metrics::ServiceMetrics;
 use crate::monitor::Monitor;
 use crate::namespace::command::{CommandKind, Outcome};
 use crate::removal::Removed;
+use crate::store::tail::Tail;
 
 pub(crate) use backup::Exports;
 use limit::Limit;
@@ -166,6 +168,8 @@ pub(crate) struct NamenodeService {
     name_service: NameService,
     logins: login::Logins,
     security: Security,
+    /// Large files that were synced in full while they had this tail.
+    synced_before: ExpiringCache<InodeId, Tail>,
     /// By token id.
     handle_keys: ExpiringCache<u64, Arc<HandleKey>>,
     /// Whether a datanode lacks the encryption that is required, and when that was looked up.
@@ -213,6 +217,7 @@ impl NamenodeService {
             name_service: NameService::default(),
             logins: login::Logins::default(),
             security: Security::default(),
+            synced_before: ExpiringCache::default(),
             handle_keys: ExpiringCache::default(),
             has_plain_volume: Mutex::default(),
             load: load::Load::new(),

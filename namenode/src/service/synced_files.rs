@@ -9,6 +9,7 @@ use cairn_protocol::messages::operation::{
 };
 
 use super::NamenodeService;
+use super::sync::chunks_to_sync;
 
 /// The files of a batch, and the extents of a file, that are examined at most.
 const FILES_MAX: usize = 64;
@@ -36,10 +37,12 @@ pub(super) fn candidates(operation: &Operation) -> BTreeSet<u64> {
 impl NamenodeService {
     /// Adds an outcome with `synced_since` 0 for each file that is wholly on disk.
     pub(super) fn report_synced(&self, files: BTreeSet<u64>, value: &mut OutcomeValue) {
+        let store = self.group.state().store();
         let mut synced = files
             .into_iter()
             .filter_map(|inode| {
-                let (version, chunks) = self.chunks_to_sync(inode, 0, Some(EXTENTS_MAX)).ok()?;
+                let found = chunks_to_sync(&store.snapshot(), inode, 0, Some(EXTENTS_MAX));
+                let (version, chunks) = found.ok()?;
                 chunks.is_empty().then_some((inode, version))
             })
             .peekable();

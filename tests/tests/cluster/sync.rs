@@ -11,7 +11,12 @@ use cairn_tests::harness::{ClusterOptions, MiniCluster, content};
 
 /// Each chunk of the file is durable through what the file uses of it: by the committed state and by every replica itself.
 async fn assert_synced(cluster: &MiniCluster, fs: &FileSystem, path: &str) {
-    let located = fs.extents(path, 0, u64::MAX / 2).await.unwrap();
+    assert_synced_from(cluster, fs, path, 0).await;
+}
+
+/// The same for one page of extents.
+async fn assert_synced_from(cluster: &MiniCluster, fs: &FileSystem, path: &str, offset: u64) {
+    let located = fs.extents(path, offset, u64::MAX / 2).await.unwrap();
     assert!(!located.extents.is_empty());
     let chunks = cluster.chunks().await.unwrap();
     for extent in located.extents.iter().map(|located| located.extent) {
@@ -260,4 +265,35 @@ async fn a_cluster_can_have_every_close_sync() {
     mount.sync_before_close(InodeId(inode), 0).await.unwrap();
     mount.flush_for(InodeId(inode), 0, 0).await.unwrap();
     assert_synced(&cluster, &fs, "/small").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_sync_of_a_log_with_many_extents_covers_what_others_wrote_since() {
+    let mut cluster = MiniCluster::start(ClusterOptions::default()).await.unwrap();
+    let (fs, other) = (
+        cluster.client().await.unwrap(),
+        cluster.client().await.unwrap(),
+    );
+    let options = WriteOptions::default();
+    fs.write_file("/log", content(1, 10), &options)
+        .await
+        .unwrap();
+    for doubling in 0..13 {
+        let (size, mut done) = (10 << doubling, 0);
+        while done < size {
+            let cloned = fs.clone_range("/log", done, size - done, "/log", size + done);
+            done += cloned.await.unwrap();
+        }
+    }
+    for round in 0..6 {
+        let appended = other.record_append("/log", content(round, 50)).await;
+        appended.unwrap();
+        if round == 3 {
+            other.write_at("/log", 5, content(9, 30)).await.unwrap();
+        }
+        fs.sync("/log").await.unwrap();
+        let size = fs.stat("/log").await.unwrap().size;
+        assert_synced_from(&cluster, &fs, "/log", size - 50).await;
+        assert_synced(&cluster, &fs, "/log").await;
+    }
 }
