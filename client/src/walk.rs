@@ -14,6 +14,8 @@
 //! # }
 //! ```
 
+mod ahead;
+
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::{Attributes, InodeKind};
 use cairn_protocol::messages::query::ListingEntry;
@@ -23,6 +25,8 @@ use crate::error::{Error, Subject};
 use crate::fs::FileSystem;
 use crate::fs::query::Directory;
 use crate::path::join;
+#[doc(hidden)]
+pub use ahead::ListAhead;
 
 /// What a walk comes by.
 #[derive(Clone, Debug)]
@@ -55,6 +59,9 @@ pub struct Walk {
     /// Directories on the way, without a cursor if they could not be read.
     stack: Vec<(Found, Option<Directory>)>,
     depth_max: usize,
+    ahead: ListAhead,
+    /// Directories above this depth are listed ahead.
+    ahead_depth: usize,
 }
 
 impl Walk {
@@ -70,12 +77,22 @@ impl Walk {
             start: Some(start),
             stack: Vec::new(),
             depth_max: usize::MAX,
+            ahead: ListAhead::new(fs),
+            ahead_depth: 0,
         }
     }
 
     /// Goes no deeper than this; 0 is the start alone.
     pub fn depth_max(mut self, depth_max: usize) -> Self {
         self.depth_max = depth_max;
+        self
+    }
+
+    /// Lists many of the directories above this depth in one round trip, before the walk comes to
+    /// them. Use it only where the walk is not pruned, because a listing recalls a mount's delegation.
+    /// The listings that wait take memory for about 100,000 entries at most.
+    pub fn list_ahead(mut self, depth: usize) -> Self {
+        self.ahead_depth = depth;
         self
     }
 
@@ -102,9 +119,10 @@ impl Walk {
         let Some((found, cursor)) = self.stack.last_mut() else {
             return Ok(None);
         };
+        let levels = (self.ahead_depth.min(self.depth_max)).saturating_sub(found.depth + 1);
         let entry = match cursor {
             None => None,
-            Some(directory) => match directory.next().await {
+            Some(directory) => match self.ahead.next(directory, &found.path, levels).await {
                 Ok(entry) => entry,
                 // Removed since it was listed: as if it had been empty.
                 Err(error) if error.code() == ErrorCode::NotFound => None,

@@ -77,7 +77,8 @@ impl Client {
         let fs = self.fs.get()?;
         call(py, &path, async {
             let mut walk = Walk::from(fs, path.as_bytes(), fs.stat(&*path).await?)
-                .depth_max(depth_max.unwrap_or(usize::MAX));
+                .depth_max(depth_max.unwrap_or(usize::MAX))
+                .list_ahead(usize::MAX);
             let mut entries = Vec::new();
             while let Some(step) = walk.next().await? {
                 if let Step::Enter(found) = step {

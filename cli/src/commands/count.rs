@@ -122,7 +122,7 @@ async fn count(
             return Some((summary, usage.quota));
         }
     }
-    let mut walk = Walk::from(&session.fs, path, top);
+    let mut walk = Walk::from(&session.fs, path, top).list_ahead(usize::MAX);
     let (mut summary, mut linked) = (ContentSummary::default(), BTreeSet::new());
     while let Some(step) = session.next_step(&mut walk).await {
         let Step::Enter(found) = step else { continue };

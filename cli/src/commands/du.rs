@@ -149,7 +149,7 @@ impl Du {
                 session.check(usage);
                 continue;
             }
-            let mut walk = Walk::from(&session.fs, &path, attributes);
+            let mut walk = Walk::from(&session.fs, &path, attributes).list_ahead(depth_max);
             // One sum per directory that the walk is in.
             let mut sums: Vec<Sum> = Vec::new();
             let mut linked = BTreeSet::new();

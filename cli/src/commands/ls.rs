@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::io::{self, Write};
 
-use cairn_client::walk::searched;
+use cairn_client::walk::{ListAhead, searched};
 use cairn_daemon::users::Users;
 use cairn_protocol::file_time;
 use cairn_protocol::messages::common::{Attributes, InodeKind};
@@ -120,6 +120,7 @@ impl Ls {
         printer.show(session, files).await?;
         // The next one to list is at the end.
         directories.reverse();
+        let mut ahead = ListAhead::new(&session.fs);
         while let Some(path) = directories.pop() {
             if self.as_hdfs {
                 self.tell_count(session, &path).await?;
@@ -127,7 +128,7 @@ impl Ls {
                 let gap = if std::mem::take(&mut first) { "" } else { "\n" };
                 writeln!(session.out, "{gap}{}:", escape(&path))?;
             }
-            let below = self.list(session, &path, &mut printer).await?;
+            let below = self.list(session, &path, &mut ahead, &mut printer).await?;
             directories.extend(below.into_iter().rev());
         }
         printer.end(&mut session.out)?;
@@ -139,6 +140,7 @@ impl Ls {
         &self,
         session: &mut Session,
         path: &[u8],
+        ahead: &mut ListAhead,
         printer: &mut Printer,
     ) -> anyhow::Result<Vec<Vec<u8>>> {
         let (mut batch, mut below) = (Vec::new(), Vec::new());
@@ -146,8 +148,9 @@ impl Ls {
         let Some(mut listing) = session.check(listing) else {
             return Ok(below);
         };
+        let levels = if self.recursive { usize::MAX } else { 0 };
         loop {
-            let entry = match listing.next().await {
+            let entry = match ahead.next(&mut listing, path, levels).await {
                 Ok(Some(entry)) => entry,
                 Ok(None) => break,
                 Err(error) => {

@@ -102,11 +102,23 @@ impl FileSystem {
         directory: InodeId,
         start_after: Vec<u8>,
     ) -> Result<MarkedListing> {
+        self.list_marked_page(directory, start_after, PAGE_ENTRIES)
+            .await
+    }
+
+    /// Like [`Self::list_marked`], with at most `limit` entries.
+    #[doc(hidden)]
+    pub async fn list_marked_page(
+        &self,
+        directory: InodeId,
+        start_after: Vec<u8>,
+        limit: u32,
+    ) -> Result<MarkedListing> {
         let subject = Subject::Inode(directory);
         let list = QueryKind::ListMarked(List {
             location: Location::inode(directory),
             start_after,
-            limit: PAGE_ENTRIES,
+            limit,
             attributes: true,
         });
         match self.context.query(&subject, list).await {
@@ -213,7 +225,23 @@ impl Directory {
 
     /// The next entry; `None` after the last. Cancel-safe.
     pub async fn next(&mut self) -> Result<Option<ListingEntry>> {
-        while self.entries.is_empty() && self.more {
+        self.fetch().await?;
+        Ok(self.entries.pop_front())
+    }
+
+    /// Whether nothing has been fetched yet.
+    pub(crate) fn is_unread(&self) -> bool {
+        self.more && self.start_after.is_empty()
+    }
+
+    /// The entries that [`Self::next`] returns without a request.
+    pub(crate) fn fetched(&self) -> &VecDeque<ListingEntry> {
+        &self.entries
+    }
+
+    /// Fetches the next page if the last one is used up. Cancel-safe.
+    pub(crate) async fn fetch(&mut self) -> Result<()> {
+        if self.entries.is_empty() && self.more {
             let list = List {
                 location: self.location.clone(),
                 start_after: self.start_after.clone(),
@@ -235,6 +263,6 @@ impl Directory {
             }
             self.entries = page.entries.into();
         }
-        Ok(self.entries.pop_front())
+        Ok(())
     }
 }
