@@ -1,24 +1,22 @@
 //! `dfs find`: paths that answer a description, in the words of find(1).
 
+mod actions;
 mod condition;
 mod exec;
 mod expression;
 
 use std::ffi::OsString;
-use std::io::Write;
 
 use cairn_client::walk::{Found, Step, Walk};
-use cairn_client::{Error, ErrorCode, Place};
 use cairn_protocol::ids::InodeId;
 use clap::Args;
 
 use crate::operands::{expand, stat_named};
-use crate::output::{JsonArray, escape, is_directory, json_attributes};
-use crate::paths::base_name;
-use crate::session::{Session, Usage, about};
+use crate::session::{Session, Usage};
+use actions::Actions;
 use condition::Facts;
+use expression::Search;
 pub(crate) use expression::is_path;
-use expression::{Action, Search};
 
 /// Search directory trees for paths that match all conditions.
 ///
@@ -81,69 +79,40 @@ impl Find {
             let path = session.path(typed)?;
             newer_than.push(session.fs.stat(&path).await?.mtime_ns);
         }
-        let mut facts = Facts {
+        let facts = Facts {
             failed_runs: Vec::new(),
             now_ns: cairn_daemon::Clock::system().now_ns(),
             newer_than,
         };
-        let mut gathered = vec![Vec::new(); search.runs.len()];
-        let mut json = JsonArray::default();
-        let deletes = search.depth_first && search.deletes();
+        let mut actions = Actions::new(&search, facts);
         for path in expand(session, &search.paths).await {
             let found = stat_named(&session.fs, &path).await;
             let Some(attributes) = session.check(found) else {
                 continue;
             };
             let mut walk = Walk::from(&session.fs, &path, attributes).depth_max(search.depth_max);
+            if search.enters_everything() {
+                walk = walk.list_ahead(usize::MAX);
+            }
             while let Some(step) = session.next_step(&mut walk).await {
-                let mut found = match step {
+                let found = match step {
                     Step::Enter(found) if search.is_later(&found) => continue,
                     Step::Enter(found) => found,
-                    Step::Leave(found) if deletes => emptied(session, found).await,
+                    Step::Leave(found) if search.deletes() => {
+                        if !search.tests_size() && !actions.apply_to(&found) {
+                            continue;
+                        }
+                        actions.flush(session, &mut walk).await?;
+                        emptied(session, found).await
+                    }
                     Step::Leave(found) if search.depth_first => found,
                     Step::Leave(_) => continue,
                 };
-                let mut actions = search.actions(&found, &facts);
-                // The listing may be old. A directory is not tested again, because deleting its
-                // contents has changed its times.
-                if !is_directory(&found.attributes)
-                    && actions
-                        .iter()
-                        .any(|it| matches!(it, Action::Delete | Action::Run(_)))
-                {
-                    if !refresh(session, &mut found, walk.holder()).await {
-                        continue;
-                    }
-                    actions = search.actions(&found, &facts);
-                }
-                let mut done = 0;
-                while let Some(&action) = actions.get(done) {
-                    done += 1;
-                    if search.json && action == Action::Print {
-                        let path = search.qualified(&found.path);
-                        let object = json_attributes("path", &path, &found.attributes);
-                        json.element(&mut session.out, &object.into())?;
-                        continue;
-                    }
-                    let holds =
-                        act(session, &search, action, &found, &mut walk, &mut gathered).await?;
-                    if let (false, Action::Run(index)) = (holds, action) {
-                        facts.failed_runs.push(index);
-                        actions = search.actions(&found, &facts);
-                    }
-                }
-                facts.failed_runs.clear();
+                actions.add(session, &mut walk, found).await?;
             }
+            actions.flush(session, &mut walk).await?;
         }
-        if search.json {
-            json.end(&mut session.out)?;
-        }
-        for (run, gathered) in search.runs.iter().zip(gathered) {
-            if !gathered.is_empty() {
-                run.run(session, gathered).await?;
-            }
-        }
-        Ok(())
+        actions.finish(session).await
     }
 }
 
@@ -154,81 +123,4 @@ async fn emptied(session: &Session, mut found: Found) -> Found {
         found.attributes.size = now.size;
     }
     found
-}
-
-/// Addresses a name through its directory, so that a link in that directory's place cannot divert it.
-fn place(found: &Found, holder: Option<InodeId>) -> Place {
-    match holder {
-        Some(holder) => Place::Entry(holder, base_name(&found.path)),
-        None => Place::Path(found.path.clone()),
-    }
-}
-
-/// Reads a file's attributes again. Returns whether a file still has the name.
-async fn refresh(session: &mut Session, found: &mut Found, holder: Option<InodeId>) -> bool {
-    match session.fs.stat_link(place(found, holder)).await {
-        Ok(now) => {
-            found.attributes = now;
-            !is_directory(&found.attributes)
-        }
-        Err(error) if error.code() == ErrorCode::NotFound => false,
-        Err(error) => {
-            session.report(about(&found.path, &error));
-            false
-        }
-    }
-}
-
-async fn act(
-    session: &mut Session,
-    search: &Search,
-    action: Action,
-    found: &Found,
-    walk: &mut Walk,
-    gathered: &mut [Vec<Vec<u8>>],
-) -> anyhow::Result<bool> {
-    let path = search.qualified(&found.path);
-    match action {
-        Action::Print => writeln!(session.out, "{}", escape(&path))?,
-        Action::Print0 => {
-            session.out.write_all(&path)?;
-            session.out.write_all(b"\0")?;
-        }
-        Action::Run(index) => {
-            let (run, gathered) = (&search.runs[index], &mut gathered[index]);
-            gathered.push(path);
-            if run.is_enough(gathered) {
-                return run.run(session, std::mem::take(gathered)).await;
-            }
-        }
-        Action::Prune if !search.depth_first => walk.prune(found),
-        Action::Prune => {}
-        Action::Delete => {
-            let deleted = delete(session, found, walk.holder()).await;
-            session.check(deleted);
-        }
-    }
-    Ok(true)
-}
-
-/// Removes what was found, unless it has changed since it was tested.
-async fn delete(session: &Session, found: &Found, holder: Option<InodeId>) -> Result<(), String> {
-    let normal = cairn_client::normalise(&found.path);
-    let is_home = normal.is_ok_and(|normal| Ok(normal) == cairn_client::normalise(&session.home));
-    // The home directory stays, as `.` does in find(1).
-    if is_home && holder.is_none() {
-        return Ok(());
-    }
-    let place = place(found, holder);
-    let removed = session
-        .fs
-        .internal()
-        .remove_listed(&place, &found.attributes, false);
-    removed.await.map_err(|error| match error {
-        // Its directory was asked about, by a number that means nothing to people.
-        Error::Refused { failure, .. } if failure.code != ErrorCode::PreconditionFailed => {
-            format!("{}: {}", escape(&found.path), failure.code.text())
-        }
-        other => about(&found.path, &other),
-    })
 }

@@ -1,13 +1,15 @@
 //! `dfs mv`: renames.
 
 use std::ffi::OsString;
-use std::io::Write;
+use std::io::{self, Write};
 
 use cairn_client::{Attributes, FileSystem, normalise};
 use cairn_protocol::messages::common::Location;
 use cairn_protocol::messages::operation::{OperationKind, Precondition, Rename, RenameMode};
 use clap::Args;
+use futures::future::join_all;
 
+use crate::batches::independent;
 use crate::operands::{Destination, confirmed, expand_guarded, is_tree, no_slash};
 use crate::output::escape;
 use crate::paths::base_name;
@@ -69,7 +71,9 @@ impl Mv {
                     .await
                     .map_err(anyhow::Error::msg)?;
             }
-            return self.rename(session, source, &target, mode).await;
+            return self
+                .rename_all(session, &[(source.clone(), target)], mode)
+                .await;
         }
         if sources.is_empty() {
             return Ok(());
@@ -78,55 +82,86 @@ impl Mv {
             is_tree(session, &sources[0]).await
         })
         .await?;
+        let mut moves = Vec::new();
         for source in sources {
             let target = destination.give(&base_name(&source), &source);
-            if let Some(target) = session.check(target) {
-                self.rename(session, &source, &target, mode).await?;
+            moves.extend(session.check(target).map(|target| (source, target)));
+        }
+        self.rename_all(session, &moves, mode).await
+    }
+
+    /// Renames each source to its target.
+    async fn rename_all(
+        &self,
+        session: &mut Session,
+        moves: &[(Vec<u8>, Vec<u8>)],
+        mode: RenameMode,
+    ) -> anyhow::Result<()> {
+        if self.interactive && !self.exchange {
+            for (source, target) in moves {
+                self.ask_and_rename(session, source, target).await?;
+            }
+            return Ok(());
+        }
+        for batch in independent(moves, |(source, _)| source) {
+            let shared = &*session;
+            let results = join_all(batch.iter().map(|(source, target)| async move {
+                let renamed = shared.fs.rename(source, target, mode).await.map(drop);
+                self.confirm(shared, source, target, renamed).await
+            }));
+            for ((source, target), result) in batch.iter().zip(results.await) {
+                self.report(session, source, target, result)?;
             }
         }
         Ok(())
     }
 
-    async fn rename(
+    async fn ask_and_rename(
         &self,
         session: &mut Session,
         source: &[u8],
         target: &[u8],
-        mode: RenameMode,
     ) -> anyhow::Result<()> {
-        let renamed = if !self.interactive || self.exchange {
-            session.fs.rename(source, target, mode).await.map(drop)
-        } else if let Ok(examined) = session.fs.stat_link(target).await {
+        let renamed = if let Ok(examined) = session.fs.stat_link(target).await {
             if !confirmed(session, "replace", target).await? {
                 return Ok(());
             }
-            replace(
-                &session.fs,
-                normalise(source)?,
-                normalise(target)?,
-                &examined,
-            )
-            .await
+            let (source, target) = (normalise(source)?, normalise(target)?);
+            replace(&session.fs, source, target, &examined).await
         } else {
-            session
-                .fs
-                .rename(source, target, RenameMode::NoReplace)
-                .await
-                .map(drop)
+            let renamed = session.fs.rename(source, target, RenameMode::NoReplace);
+            renamed.await.map(drop)
         };
-        match renamed {
-            // Nothing happens between two names of one file: rename(2) has it so, and it is nothing that anybody wants.
-            Ok(_) if !self.exchange && are_same(session, source, target).await => {
-                let (source, target) = (escape(source), escape(target));
-                session.report(format!("{source} and {target} are the same file"));
-            }
-            Ok(_) if self.verbose => {
-                writeln!(session.out, "{} -> {}", escape(source), escape(target))?;
-            }
-            Ok(_) => {}
-            Err(error) => {
-                session.report(about_any(&[source, target], &error));
-            }
+        let result = self.confirm(session, source, target, renamed).await;
+        Ok(self.report(session, source, target, result)?)
+    }
+
+    /// Fails unless the rename has moved something. As in rename(2), one between two names of a file
+    /// succeeds and does nothing.
+    async fn confirm(
+        &self,
+        session: &Session,
+        source: &[u8],
+        target: &[u8],
+        renamed: cairn_client::Result<()>,
+    ) -> Result<(), String> {
+        renamed.map_err(|error| about_any(&[source, target], &error))?;
+        if !self.exchange && are_same(session, source, target).await {
+            let (source, target) = (escape(source), escape(target));
+            return Err(format!("{source} and {target} are the same file"));
+        }
+        Ok(())
+    }
+
+    fn report(
+        &self,
+        session: &mut Session,
+        source: &[u8],
+        target: &[u8],
+        result: Result<(), String>,
+    ) -> io::Result<()> {
+        if session.check(result).is_some() && self.verbose {
+            writeln!(session.out, "{} -> {}", escape(source), escape(target))?;
         }
         Ok(())
     }

@@ -1,14 +1,16 @@
 //! `dfs rm`: removes files and trees.
 
 use std::ffi::OsString;
-use std::io::Write;
+use std::io::{self, Write};
 
 use anyhow::bail;
 use cairn_client::walk::{Step, Walk};
 use cairn_client::{Attributes, Place};
 use cairn_protocol::ErrorCode;
 use clap::Args;
+use futures::future::join_all;
 
+use crate::batches::independent;
 use crate::operands::{confirmed, expand_guarded};
 use crate::output::{escape, is_directory};
 use crate::session::Session;
@@ -64,35 +66,55 @@ async fn is_large(session: &Session, path: &[u8]) -> bool {
 impl Rm {
     pub(crate) async fn run(self, session: &mut Session) -> anyhow::Result<()> {
         session.fs = session.fs.as_one_deletion();
+        let mut paths = Vec::new();
         for typed in &self.paths {
-            let paths = match expand_guarded(session, typed, "remove").await {
-                Ok(paths) => paths,
-                Err(error) if self.force && error.code() == ErrorCode::NotFound => continue,
-                Err(error) => {
-                    session.report(format!("{error:#}"));
-                    continue;
-                }
-            };
-            for path in paths {
-                let asks = self.interactive || (self.safely && is_large(session, &path).await);
-                let examined = match asks {
-                    true => session.fs.stat_link(&path).await.ok(),
-                    false => None,
-                };
-                if asks && !confirmed(session, "remove", &path).await? {
-                    if self.safely {
-                        session.report(format!("{}: not removed", escape(&path)));
-                    }
-                    continue;
-                }
-                match self.remove(session, &path, examined).await {
-                    Ok(true) if self.verbose => {
-                        writeln!(session.out, "removed {}", escape(&path))?;
-                    }
-                    Ok(_) => {}
-                    Err(error) => session.report(format!("{error:#}")),
-                }
+            match expand_guarded(session, typed, "remove").await {
+                Ok(expanded) => paths.extend(expanded),
+                Err(error) if self.force && error.code() == ErrorCode::NotFound => {}
+                Err(error) => session.report(format!("{error:#}")),
             }
+        }
+        if self.interactive || self.safely {
+            for path in &paths {
+                self.ask_and_remove(session, path).await?;
+            }
+            return Ok(());
+        }
+        for batch in independent(&paths, Vec::as_slice) {
+            let results = join_all(batch.iter().map(|it| self.remove(session, it, None))).await;
+            for (path, result) in batch.iter().zip(results) {
+                self.report(session, path, result)?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn ask_and_remove(&self, session: &mut Session, path: &[u8]) -> io::Result<()> {
+        let asks = self.interactive || is_large(session, path).await;
+        let examined = match asks {
+            true => session.fs.stat_link(path).await.ok(),
+            false => None,
+        };
+        if asks && !confirmed(session, "remove", path).await? {
+            if self.safely {
+                session.report(format!("{}: not removed", escape(path)));
+            }
+            return Ok(());
+        }
+        let result = self.remove(session, path, examined).await;
+        self.report(session, path, result)
+    }
+
+    fn report(
+        &self,
+        session: &mut Session,
+        path: &[u8],
+        result: anyhow::Result<bool>,
+    ) -> io::Result<()> {
+        match result {
+            Ok(true) if self.verbose => writeln!(session.out, "removed {}", escape(path))?,
+            Ok(_) => {}
+            Err(error) => session.report(format!("{error:#}")),
         }
         Ok(())
     }

@@ -9,8 +9,10 @@ use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::common::InodeKind;
 use cairn_protocol::messages::operation::IfExists;
 use clap::Args;
+use futures::future::join_all;
 use jiff::Zoned;
 
+use crate::batches::independent;
 use crate::instant::parse_file_time;
 use crate::operands::{about_new, expand, no_slash};
 use crate::output::escape;
@@ -90,23 +92,35 @@ impl Touch {
                 mtime_ns: found.mtime_ns,
             });
         }
-        for path in expand_or_name(session, &self.paths).await {
-            let mut possible = no_slash(session, &path).await;
-            if self.as_hdfs
-                && possible.is_ok()
-                && let Ok(found) = session.fs.stat(&path).await
-                && (found.kind() != InodeKind::File || found.size > 0)
-            {
-                possible = Err(format!("{}: not an empty file", escape(&path)));
-            }
-            if session.check(possible).is_some()
-                && let Err(error) = self.touch(session, &path, time).await
-            {
-                let text = about_new(session, &path, &error).await;
-                session.report(text);
+        let paths = expand_or_name(session, &self.paths).await;
+        for batch in independent(&paths, Vec::as_slice) {
+            let results = batch
+                .iter()
+                .map(|it| self.check_and_touch(session, it, time));
+            for result in join_all(results).await {
+                session.check(result);
             }
         }
         Ok(())
+    }
+
+    async fn check_and_touch(
+        &self,
+        session: &Session,
+        path: &[u8],
+        time: Option<Times>,
+    ) -> Result<(), String> {
+        no_slash(session, path).await?;
+        if self.as_hdfs
+            && let Ok(found) = session.fs.stat(path).await
+            && (found.kind() != InodeKind::File || found.size > 0)
+        {
+            return Err(format!("{}: not an empty file", escape(path)));
+        }
+        match self.touch(session, path, time).await {
+            Ok(()) => Ok(()),
+            Err(error) => Err(about_new(session, path, &error).await),
+        }
     }
 
     async fn touch(

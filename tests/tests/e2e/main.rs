@@ -31,6 +31,7 @@ mod journal;
 mod leaving;
 mod maintenance;
 mod manuals;
+mod many_paths;
 mod mount_basics;
 mod mount_build;
 mod mount_costs;

@@ -82,12 +82,32 @@ impl Expression {
             Self::Act(action) => like(*action),
         }
     }
+
+    fn tests_size(&self) -> bool {
+        match self {
+            Self::And(all) | Self::Or(all) => all.iter().any(Self::tests_size),
+            Self::Not(inner) => inner.tests_size(),
+            Self::Condition(it) => matches!(it, Condition::Empty | Condition::Size(..)),
+            Self::Always(_) | Self::Act(_) => false,
+        }
+    }
 }
 
 impl Search {
     /// Whether anything is deleted: directories are emptier then than they were when the search came by.
     pub(super) fn deletes(&self) -> bool {
         self.expression.does(|action| action == Action::Delete)
+    }
+
+    /// Whether a condition depends on the size, which for a directory is the number of its entries.
+    pub(super) fn tests_size(&self) -> bool {
+        self.expression.tests_size()
+    }
+
+    /// Whether no directory is pruned, and no command can change one before the walk enters it.
+    pub(super) fn enters_everything(&self) -> bool {
+        let interferes = |action| matches!(action, Action::Prune | Action::Run(_));
+        !self.expression.does(interferes)
     }
 
     pub(super) fn parse(words: Vec<OsString>, users: Users) -> anyhow::Result<Self> {
