@@ -12,7 +12,7 @@ use cairn_client::{SMALL_FILE_BYTES_MAX, SMALL_FILES_MAX};
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::{Attributes, InodeKind};
 use cairn_protocol::messages::operation::ReadNote;
-use cairn_protocol::messages::query::{Listing, ListingEntry};
+use cairn_protocol::messages::query::{Listing, ListingEntry, MarkedListing};
 use tokio::time::Instant;
 
 /// A request costs about as much as this many entries of a listing. A page is loaded once the
@@ -69,6 +69,8 @@ struct CachedInode {
     attributes: Attributes,
     /// A delegation of the directory covers it.
     is_covered: bool,
+    /// It has no extended attribute and no ACL.
+    is_bare: bool,
     is_prefetched: bool,
     /// When its location or content was last prefetched.
     located_at: Option<Instant>,
@@ -136,9 +138,10 @@ impl ListingCache {
         &mut self,
         directory: InodeId,
         after: &[u8],
-        page: &Listing,
+        marked: &MarkedListing,
         is_current: impl Fn(&Attributes) -> bool,
     ) {
+        let page = &marked.listing;
         let listing = self.listing(directory);
         if !listing.covers(after) {
             return;
@@ -150,7 +153,7 @@ impl ListingCache {
             .extend(names.map(|it| (it.name[..].into(), (InodeId(it.inode), it.kind))));
         listing.is_complete |= !page.more;
         self.name_count += listing.names.len() - before;
-        for entry in &page.entries {
+        for (entry, &has_xattrs) in page.entries.iter().zip(&marked.has_xattrs) {
             // A change through another name of a file would not evict this listing.
             let has_one_name =
                 |it: &&Attributes| it.nlink == 1 || it.kind() == InodeKind::Directory;
@@ -161,6 +164,7 @@ impl ListingCache {
                     directory,
                     attributes: attributes.clone(),
                     is_covered: entry.covered,
+                    is_bare: !has_xattrs && !attributes.has_acl,
                     is_prefetched: false,
                     located_at: None,
                 };
@@ -253,6 +257,12 @@ impl ListingCache {
     pub(crate) fn covered_file(&self, directory: InodeId, inode: InodeId) -> Option<Attributes> {
         let cached = self.inodes.get(&inode)?;
         (cached.is_covered && cached.directory == directory).then(|| cached.attributes.clone())
+    }
+
+    /// Whether this version of an inode is known to have no extended attribute and no ACL.
+    pub(crate) fn is_bare(&self, inode: &Attributes) -> bool {
+        let cached = self.inodes.get(&InodeId(inode.inode));
+        cached.is_some_and(|it| it.is_bare && it.attributes.version == inode.version)
     }
 
     /// The directory in whose listing an inode is cached.
@@ -412,13 +422,13 @@ impl ListingCache {
 mod tests {
     use super::{
         Attributes, CachedName, InodeId, InodeKind, Listing, ListingCache, ListingEntry,
-        PREFETCH_FIRST,
+        MarkedListing, PREFETCH_FIRST,
     };
 
     const TOP: InodeId = InodeId(1);
 
     /// Files whose names are their inode numbers.
-    fn page(inodes: std::ops::Range<u64>, more: bool) -> Listing {
+    fn page(inodes: std::ops::Range<u64>, more: bool) -> MarkedListing {
         let kind = InodeKind::File as i32;
         let entry = |inode: u64| ListingEntry {
             name: inode.to_string().into_bytes(),
@@ -433,9 +443,12 @@ mod tests {
             }),
             covered: true,
         };
-        Listing {
-            entries: inodes.map(entry).collect(),
-            more,
+        MarkedListing {
+            has_xattrs: inodes.clone().map(|_| false).collect(),
+            listing: Listing {
+                entries: inodes.map(entry).collect(),
+                more,
+            },
         }
     }
 

@@ -4,7 +4,7 @@ use cairn_client::{FileSystem, Tenure};
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::{Attributes, InodeKind, Location};
 use cairn_protocol::messages::operation::{IfExists, Mkdir, OperationKind, OutcomeKind, Step};
-use cairn_protocol::messages::query::Listing;
+use cairn_protocol::messages::query::MarkedListing;
 
 use super::{MountedFs, NewAttributes, entry};
 use crate::caller::{Requester, Thread};
@@ -118,7 +118,7 @@ impl MountedFs {
         if is_empty && guard.unchanged(&Key::attributes(inode)) {
             self.tracker
                 .listings()
-                .insert(inode, b"", &Listing::default(), |_| true);
+                .insert(inode, b"", &MarkedListing::default(), |_| true);
         }
         Ok(made)
     }

@@ -22,9 +22,6 @@ use crate::write_behind::{Authority, Dirent};
 /// Most directories that are returned in one request.
 pub(super) const DIRECTORIES_MAX: usize = 1024;
 
-/// Most names in a directory whose delegation the mount keeps.
-pub(super) const NAMES_MAX: u64 = 20_000;
-
 /// Names per page when a delegated directory is listed.
 pub(super) const PAGE: u32 = 10_000;
 
@@ -48,6 +45,8 @@ pub(super) enum Adoption {
     Done,
     /// This mount changed the directory while it was listed. It may be requested again.
     Raced,
+    /// It has too many names for what this mount has done there so far.
+    Deferred,
     Refused,
 }
 
@@ -412,13 +411,17 @@ impl MountedFs {
             .list_page(directory, Vec::new(), FIRST_PAGE, true);
         let (attributes, mut page) =
             tokio::try_join!(self.client.stat_link(directory), first_page)?;
-        if attributes.size > NAMES_MAX || attributes.has_acl {
+        if attributes.has_acl {
             return Ok(Adoption::Refused);
         }
         let mut entries = std::mem::take(&mut page.entries);
         while page.more
             && let Some(last) = entries.last()
         {
+            // This is asked for each page, because a recall changes the answer.
+            if !self.write_behind.admit_names(directory, attributes.size) {
+                return Ok(Adoption::Deferred);
+            }
             page = self
                 .client
                 .list_page(directory, last.name.clone(), PAGE, true)
@@ -437,6 +440,7 @@ impl MountedFs {
         // A change that this mount finishes from here on finds the directory delegated.
         let guard = self.tracker.guard(seq);
         if !guard.is_unchanged_by_self(directory) {
+            self.write_behind.note_wasted_load(directory);
             return Ok(Adoption::Raced);
         }
         for entry in entries {

@@ -95,6 +95,13 @@ impl MountedFs {
         is_current.then(|| self.tracker.listings().attributes(inode))?
     }
 
+    /// Whether a shared delegation guarantees that an inode has no extended attribute and no ACL.
+    pub(super) fn is_shared_and_bare(&self, inode: InodeId) -> bool {
+        let current = self.shared_attributes(inode);
+        let current = current.or_else(|| self.shared_directory(inode));
+        current.is_some_and(|it| self.tracker.listings().is_bare(&it))
+    }
+
     /// Counts an open that had to ask the cluster.
     pub(super) async fn count_open_miss(&self, inode: InodeId) {
         let is_cached = self.tracker.listings().directory_of(inode).is_some();
@@ -167,10 +174,11 @@ impl MountedFs {
         limit: u32,
     ) -> Result<Listing, Error> {
         let (seq, returns) = (self.tracker.seq(), self.write_behind.return_count());
-        let page = self
+        let marked = self
             .client
-            .list_page(directory, after.clone(), limit, true)
+            .list_marked_page(directory, after.clone(), limit)
             .await?;
+        let page = &marked.listing;
         self.walk().add(directory, &page.entries);
         // The cluster's attributes of these subdirectories may lack this mount's pending changes.
         let subdirectories = page
@@ -196,9 +204,9 @@ impl MountedFs {
             };
             self.tracker
                 .listings()
-                .insert(directory, &after, &page, is_current);
+                .insert(directory, &after, &marked, is_current);
             self.shared.request(directory);
         }
-        Ok(page)
+        Ok(marked.listing)
     }
 }

@@ -260,8 +260,9 @@ impl MountedFs {
 
     /// Returns the target of a symbolic link.
     pub async fn readlink(&self, inode: InodeId) -> Outcome<Vec<u8>> {
-        let mut attributes = match self.write_behind.attributes(inode) {
-            Some(own) => own,
+        let own = self.write_behind.attributes(inode);
+        let mut attributes = match own.or_else(|| self.shared_attributes(inode)) {
+            Some(known) => known,
             None => match self.client.stat_link(inode).await.map_err(to_errno) {
                 Err(Errno::ENOENT) => return Err(self.error_for_gone(inode)),
                 found => found?,

@@ -62,7 +62,9 @@ impl MountedFs {
         } else if name == MOUNTED_PATH_XATTR.as_bytes() {
             return Box::pin(self.root_path()).await;
         }
-        if self.write_behind.is_bare(inode) {
+        // The cluster computes some attributes, and refuses some names.
+        let is_stored = name.len() > b"user.".len() && name.starts_with(b"user.");
+        if self.write_behind.is_bare(inode) || (is_stored && self.is_shared_and_bare(inode)) {
             return Err(Errno::ENODATA);
         }
         let value = self.client.get_xattr(inode, name, false).await;
@@ -71,7 +73,7 @@ impl MountedFs {
 
     /// Returns the names that this user may see, each terminated by a NUL.
     pub async fn list_xattrs(&self, uid: u32, inode: InodeId) -> Outcome<Vec<u8>> {
-        if self.write_behind.is_bare(inode) {
+        if self.write_behind.is_bare(inode) || self.is_shared_and_bare(inode) {
             return Ok(Vec::new());
         }
         let names = self.client.list_xattrs(inode, false).await;

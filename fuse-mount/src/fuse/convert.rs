@@ -6,7 +6,7 @@ use cairn_protocol::messages::lock::LockMode;
 use cairn_protocol::snapshot::{export_inode, import_inode};
 use fuser::{FileAttr, FileHandle, FileType, FopenFlags, INodeNo, ReplyXattr};
 
-use super::BLOCK_BYTES;
+use super::{BLOCK_BYTES, BUFFER_BYTES};
 use crate::caller::Requester;
 use crate::errno::{Errno, Outcome};
 use crate::fs::MountedFs;
@@ -98,7 +98,10 @@ pub(super) fn plain_attr(attributes: &Attributes) -> FileAttr {
         uid: attributes.uid,
         gid: attributes.gid,
         rdev: attributes.rdev as u32,
-        blksize: BLOCK_BYTES,
+        blksize: match kind {
+            FileType::RegularFile => BUFFER_BYTES,
+            _ => BLOCK_BYTES,
+        },
         flags: 0,
     }
 }

@@ -45,8 +45,12 @@ use crate::fs::MountedFs;
 /// The largest write request, which is also the kernel's limit.
 const REQUEST_BYTES_MAX: u32 = 1 << 20;
 
-/// The block size that is reported to programs.
+/// The unit in which space is reported.
 const BLOCK_BYTES: u32 = 4096;
+
+/// The `st_blksize` of a file, by which programs such as Python size their buffers. A larger one
+/// would make their random reads fetch more.
+const BUFFER_BYTES: u32 = 64 << 10;
 
 /// One mount, as fuser sees it.
 pub(crate) struct Adapter {

@@ -71,7 +71,7 @@ impl WriteBehind {
             changes: 0,
         };
         state.insert(InodeId(made.inode), directory);
-
+        state.policy.note_adoption(InodeId(made.inode));
         state.touch();
         true
     }
@@ -92,16 +92,15 @@ impl WriteBehind {
             state.strays.extend(strange);
             self.wanted_back.notify_one();
         }
-        if state.tenure.session == 0 {
-            return false;
+        let mut wanted = false;
+        for &inode in inodes {
+            if state.delegated.contains_key(&inode) {
+                state.policy.note_recall(inode);
+                wanted = true;
+            } else {
+                state.policy.forget_changes(inode);
+            }
         }
-        let wanted: Vec<InodeId> = inodes
-            .iter()
-            .copied()
-            .filter(|inode| state.delegated.contains_key(inode))
-            .collect();
-        state.contend(wanted.iter().copied());
-        let wanted = !wanted.is_empty();
         if wanted {
             state.phase = state.phase.max(Phase::Recalled);
             drop(state);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use cairn_protocol::ids::InodeId;
 use tokio::time::Instant;
 
-use super::{Phase, State, WriteBehind};
+use super::{Phase, WriteBehind};
 
 /// The recent activity on which requests for delegations are based.
 #[derive(Debug, Default)]
@@ -14,8 +14,7 @@ pub(super) struct Policy {
     last_grant: Option<Grant>,
     /// Recent changes in directories that are not delegated: how many, and since when.
     worked_in: HashMap<InodeId, (u32, Instant)>,
-    /// Directories that another client needed, and when.
-    pub(super) contended: HashMap<InodeId, Instant>,
+    pub(super) contended: HashMap<InodeId, Contention>,
     paused_at: Option<Instant>,
 }
 
@@ -23,7 +22,81 @@ impl Policy {
     pub(super) fn is_paused(&self) -> bool {
         self.paused_at.is_some_and(|it| it.elapsed() < PAUSED)
     }
+
+    /// Records that the mount waits before it requests a directory again.
+    fn contention(&mut self, directory: InodeId) -> &mut Contention {
+        if self.contended.len() >= WORKED_IN_MAX && !self.contended.contains_key(&directory) {
+            self.contended.clear();
+        }
+        let at = Instant::now();
+        let contention = self.contended.entry(directory).or_insert(Contention {
+            at,
+            changes: 0,
+            changes_min: 0,
+            backoff: BACKOFF_MIN,
+            granted_at: None,
+        });
+        contention.at = at;
+        contention
+    }
+
+    /// Records that another client needs a delegated directory. The leader repeats a recall, and
+    /// only the first one counts.
+    pub(super) fn note_recall(&mut self, directory: InodeId) {
+        let contention = self.contention(directory);
+        if let Some(granted_at) = contention.granted_at.take() {
+            contention.backoff = match granted_at.elapsed() < QUICK_RECALL {
+                true => contention.backoff.saturating_mul(2),
+                false => BACKOFF_MIN,
+            };
+        }
+        (contention.changes, contention.changes_min) = (0, contention.backoff);
+    }
+
+    /// Begins to count this mount's changes in a directory anew.
+    pub(super) fn forget_changes(&mut self, directory: InodeId) {
+        if let Some(contention) = self.contended.get_mut(&directory) {
+            contention.changes = 0;
+        }
+    }
+
+    pub(super) fn note_adoption(&mut self, directory: InodeId) {
+        if let Some(contention) = self.contended.get_mut(&directory) {
+            (contention.changes, contention.granted_at) = (0, Some(Instant::now()));
+        }
+    }
+
+    /// The directories that were recalled or refused, and have not been granted since.
+    pub(super) fn recalled(&self) -> impl Iterator<Item = InodeId> {
+        let waiting = self.contended.iter();
+        waiting.filter_map(|(&directory, it)| it.granted_at.is_none().then_some(directory))
+    }
 }
+
+/// A directory that was recalled or refused. The mount requests it again after [`CONTENDED`], or
+/// after `changes_min` changes.
+#[derive(Debug)]
+pub(super) struct Contention {
+    at: Instant,
+    /// This mount's changes in the cluster that no change by another client has followed.
+    changes: u32,
+    changes_min: u32,
+    /// The `changes_min` after a recall. It doubles with each quick one, so that busy clients do
+    /// not pass a directory back and forth.
+    backoff: u32,
+    granted_at: Option<Instant>,
+}
+
+const BACKOFF_MIN: u32 = 32;
+
+/// A recall within this time of the grant is quick.
+pub(super) const QUICK_RECALL: Duration = Duration::from_secs(1);
+
+/// Most names in a directory that the mount loads at its first request.
+const NAMES_AT_ONCE: u64 = 20_000;
+
+/// A change in the cluster costs about as much as listing this many names.
+const NAMES_PER_CHANGE: u64 = 128;
 
 /// How long the mount requests no directory after it was revoked for a lack of progress.
 const PAUSED: Duration = Duration::from_secs(600);
@@ -43,7 +116,7 @@ pub(super) const WORKED_IN_OFTEN: u32 = 3;
 
 pub(super) const WORKED_IN: Duration = Duration::from_secs(10);
 
-/// How long the mount does not request a directory that another client needed.
+/// The longest wait before the mount requests a directory that was recalled or refused.
 pub(super) const CONTENDED: Duration = Duration::from_secs(30);
 
 /// Most directories in each of the policy's maps.
@@ -59,11 +132,13 @@ impl WriteBehind {
             return false;
         }
         let now = Instant::now();
-        if let Some(&at) = state.policy.contended.get(&directory) {
-            if now < at + CONTENDED {
+        if let Some(contention) = state.policy.contended.get_mut(&directory) {
+            contention.changes = contention.changes.saturating_add(1);
+            if contention.changes >= contention.changes_min {
+                return true;
+            } else if now < contention.at + CONTENDED {
                 return false;
             }
-            state.policy.contended.remove(&directory);
         }
         if state.policy.worked_in.len() >= WORKED_IN_MAX {
             state.policy.worked_in.clear();
@@ -99,7 +174,7 @@ impl WriteBehind {
                 .policy
                 .contended
                 .get(&directory)
-                .is_none_or(|at| at.elapsed() >= CONTENDED)
+                .is_none_or(|it| it.at.elapsed() >= CONTENDED)
     }
 
     /// Stops requesting directories for a while, so that other clients need not wait again.
@@ -121,19 +196,26 @@ impl WriteBehind {
 
     /// Records that a directory is unavailable, so that the mount does not request it again soon.
     pub(crate) fn contend(&self, directory: InodeId) {
-        self.lock().contend([directory]);
+        self.lock().policy.contention(directory).changes_min = u32::MAX;
     }
-}
 
-impl State {
-    /// Records that another client uses these directories.
-    pub(super) fn contend(&mut self, directories: impl IntoIterator<Item = InodeId>) {
-        let now = Instant::now();
-        for directory in directories {
-            if self.policy.contended.len() >= WORKED_IN_MAX {
-                self.policy.contended.clear();
-            }
-            self.policy.contended.insert(directory, now);
+    /// Whether the names of a directory are worth loading. Those of a large one are once the changes
+    /// that the mount has made there alone have cost as much. Otherwise the next request waits for that.
+    pub(crate) fn admit_names(&self, directory: InodeId, name_count: u64) -> bool {
+        if name_count <= NAMES_AT_ONCE {
+            return true;
         }
+        let mut state = self.lock();
+        // A directory that filled the cache would be returned at once.
+        let fits = name_count <= state.capacity as u64 / 2;
+        let cost = u32::try_from(name_count / NAMES_PER_CHANGE).ok();
+        let contention = state.policy.contention(directory);
+        contention.changes_min = cost.filter(|_| fits).unwrap_or(u32::MAX);
+        contention.changes >= contention.changes_min
+    }
+
+    /// Records that the names of a directory were loaded in vain.
+    pub(crate) fn note_wasted_load(&self, directory: InodeId) {
+        self.lock().policy.forget_changes(directory);
     }
 }

@@ -107,7 +107,7 @@ impl WriteBehind {
         if state.phase != Phase::Draining {
             return Vec::new();
         }
-        let recalled = BTreeSet::from_iter(state.policy.contended.keys().copied());
+        let recalled = BTreeSet::from_iter(state.policy.recalled());
         let mut released = Vec::new();
         for id in recalled {
             let Some(directory) = state.delegated.get(&id).filter(|it| it.step <= flushed) else {

@@ -9,7 +9,7 @@ use cairn_protocol::messages::query::{Listing, ListingEntry};
 
 use super::batch::BATCH_MAX;
 use super::namespace::LINKS_MAX;
-use super::policy::WORKED_IN_MAX;
+use super::policy::{QUICK_RECALL, WORKED_IN_MAX};
 use super::{Actor, Dirent, LocalChange, LocalCreate, NewInode, WriteBehind};
 use crate::journal::store::JournalStore;
 use crate::journal::writer::JournalWriter;
@@ -387,4 +387,40 @@ fn a_recalled_directory_is_released_early_only_if_nothing_concerns_it() {
     assert_eq!(write_behind.release_unconcerned(|it| it == file), []);
     assert_eq!(write_behind.release_unconcerned(|_| false), [file, TOP]);
     assert!(write_behind.is_stray(TOP) && !write_behind.is_exclusive(file));
+}
+
+/// Makes changes in the cluster until the mount wants the directory, and returns their number.
+fn changes_until_request(write_behind: &WriteBehind, directory: InodeId) -> Option<u32> {
+    (1..10_000).find(|_| write_behind.note_change_in(directory, directory))
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_quick_recall_doubles_the_changes_before_the_next_request() {
+    let write_behind = delegate(&[]);
+    let mut counts = Vec::new();
+    for held in [0, 0, 0, 1, 0] {
+        tokio::time::advance(QUICK_RECALL * held).await;
+        for _ in 0..2 {
+            assert!(write_behind.note_recalls(&[TOP].into()));
+        }
+        assert!(write_behind.end(SESSION));
+        counts.extend(changes_until_request(&write_behind, TOP));
+        assert!(write_behind.adopt(TENURE, &directory(TOP), BTreeMap::new()));
+    }
+    assert_eq!(counts, [32, 64, 128, 32, 64]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_large_directory_is_loaded_once_the_changes_made_alone_have_cost_as_much() {
+    let write_behind = WriteBehind::new(100_000);
+    write_behind.set_actor(Some(Actor::default()));
+    assert!(write_behind.admit_names(TOP, 20_000));
+    for _ in 0..2 {
+        assert!(!write_behind.admit_names(TOP, 25_600));
+        assert_eq!(changes_until_request(&write_behind, TOP), Some(200));
+        assert!(write_behind.admit_names(TOP, 25_600));
+        assert!(!write_behind.note_recalls(&[TOP].into()));
+    }
+    assert!(!write_behind.admit_names(TOP, 50_001));
+    assert_eq!(changes_until_request(&write_behind, TOP), None);
 }

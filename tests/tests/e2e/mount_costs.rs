@@ -353,3 +353,44 @@ fn close_to_open_holds_in_a_busy_directory() {
         }
     });
 }
+
+#[test]
+fn a_program_that_buffers_as_stat_recommends_writes_a_mebibyte_in_few_requests() {
+    if !can_mount() {
+        return;
+    }
+    let work = tempfile::tempdir().expect("a directory");
+    let cluster = Cluster::up(&work, &[]);
+    let mounted = Mounted::on(&cluster, work.path().join("mnt"), &[]);
+    let before = mounted.requests();
+    let line = "touch f; dd if=/dev/zero of=f bs=$(stat -c %o f) count=4M iflag=count_bytes";
+    shell(mounted.path(), line);
+    let count = mounted.requests() - before;
+    assert!(count <= 4 * 64, "{count} requests");
+    mounted.unmount();
+}
+
+#[test]
+fn a_job_shares_commits_again_soon_after_another_client_has_listed_its_directory() {
+    if !can_mount() {
+        return;
+    }
+    let work = tempfile::tempdir().expect("a directory");
+    let port = free_ports().to_string();
+    let cluster = Cluster::up(&work, &["--http", &port]);
+    let mounted = Mounted::on(&cluster, work.path().join("mnt"), &[]);
+    let mut round = 0;
+    eventually("300 files take at most 150 requests", || {
+        round += 1;
+        let listed = || cluster.run(["ls", &format!("/{round}")]).text();
+        let directory = mounted.path().join(round.to_string());
+        fs::create_dir(&directory).expect("mkdir");
+        write_in_pieces(&directory.join("first"));
+        assert_eq!(listed(), "first\n");
+        let before = requests(&port, "Mutate");
+        (0..300).for_each(|number| write_in_pieces(&directory.join(number.to_string())));
+        assert_eq!(listed().lines().count(), 301);
+        requests(&port, "Mutate") - before <= 150
+    });
+    mounted.unmount();
+}

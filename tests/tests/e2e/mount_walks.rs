@@ -95,3 +95,41 @@ fn shuffled_reads_share_their_queries_and_see_later_writes() {
         diff -r tree a/tree; diff -r tree b/tree",
     );
 }
+
+#[test]
+fn listings_answer_for_attributes_and_links_until_another_client_changes_them() {
+    if !can_mount() {
+        return;
+    }
+    let (work, cluster, port) = cluster_with("touch f{1..100}; ln -s /t/l{1..100} .");
+    let python = |code: &str| format!("python3 -c 'import os; {code}'");
+    let look = &python(
+        "print([os.readlink(it) if os.path.islink(it) else \
+         [(name, os.getxattr(it, name)) for name in os.listxattr(it)] for it in sorted(os.listdir())])",
+    );
+    let acl =
+        "0200000001000600ffffffff020004000700000004000400ffffffff10000400ffffffff20000400ffffffff";
+    let set_acl =
+        format!(r#"os.setxattr("f3", "system.posix_acl_access", bytes.fromhex("{acl}"))"#);
+    eventually("200 names take under 50 queries", || {
+        let mounted = Mounted::on(&cluster, work.path().join("m"), &[]);
+        shell(mounted.path(), "ls -l tree");
+        let before = requests(&port, "Query");
+        shell(&mounted.path().join("tree"), look);
+        mounted.unmount();
+        requests(&port, "Query") - before < 50
+    });
+    let _mounts = ["a", "b"].map(|name| Mounted::on(&cluster, work.path().join(name), &[]));
+    let run = |place: &str, line: &str| shell(&work.path().join(place), line);
+    for (place, line) in [
+        ("b/tree", r#"os.setxattr("f1", "user.a", b"1")"#),
+        ("a/tree", r#"os.setxattr("f2", "user.a", b"2")"#),
+        ("b/tree", &set_acl),
+        ("b/tree", r#"os.removexattr("f1", "user.a")"#),
+    ] {
+        run("a/tree", &format!("ls -l; {look}"));
+        run("tree", &python(line));
+        run(place, &python(line));
+        assert_eq!(run("a/tree", look), run("tree", look), "after {line}");
+    }
+}
