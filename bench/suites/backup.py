@@ -44,7 +44,7 @@ def cost(run: Run, command: list[str | Path], variables: dict[str, str]) -> Cost
 
 
 def mib_read_by_datanodes(cluster: Cluster) -> float:
-    texts = (Path(f"/proc/{pid}/io").read_text() for pid in cluster.pids("datanode*"))
+    texts = (Path(f"/proc/{it.pid}/io").read_text() for it in cluster.datanodes)
     return sum(int(re.findall(r"rchar: (\d+)", it)[0]) for it in texts) / MIB
 
 
@@ -63,7 +63,11 @@ def one_tree(run: Run, restic: Path, count: int) -> dict[str, Cost]:
         cost(run, [restic, "init"], variables)
         return variables
 
-    with run.up("--processes", "--namenodes=1", "--datanodes=3") as cluster:
+    with run.cluster() as cluster:
+        cluster.found('http = ""')
+        for _ in range(3):
+            # The scrub's reads would count as those of a backup.
+            cluster.add_datanode(settings='scrub_rate_per_volume = "0"')
         local, remote = repository("local"), repository("cairn")
         remote |= {"CAIRN_CLUSTER": cluster.address, "CAIRN_BACKUP_MOUNTS": str(run.scratch / "mounts")}
         cost(run, [run.options.dfs, "put", "-r", top, "/data"], remote)
