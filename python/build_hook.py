@@ -38,7 +38,7 @@ class NativeParts(BuildHookInterface):  # type: ignore[misc]
         build_data["force_include"][module] = "cairnfs/_native.abi3.so"
         build_data["shared_scripts"][dfs] = "dfs"
         build_data["pure_python"] = False
-        build_data["tag"] = f"cp311-abi3-{system_tag(module, dfs)}_{platform.machine()}"
+        build_data["tag"] = f"cp315-abi3-{system_tag(module, dfs)}_{platform.machine()}"
 
     def finalize(self, version: str, build_data: dict[str, Any], artifact_path: str) -> None:
         self.staging.cleanup()

@@ -7,7 +7,7 @@ use cairn_protocol::file_time;
 use jiff::civil::{Date, DateTime, Time};
 use jiff::fmt::{rfc2822, strtime};
 use jiff::tz::TimeZone;
-use jiff::{Span, Timestamp, Zoned};
+use jiff::{Span, Timestamp, ZonedDateTime};
 
 const EXAMPLES: &str = "`2 hours ago`, `yesterday`, `09:00`, `2026-01-31 12:00`, `2026-01-31T12:00:00Z` or `@1767225600`";
 
@@ -44,17 +44,17 @@ enum Purpose {
 /// Parses a time at which something happened into nanoseconds since 1970; 0 if it is earlier. A
 /// bare duration means that long ago.
 pub(crate) fn parse_past(text: &str) -> Result<u64, String> {
-    let ns = parse(text, &Zoned::now(), Purpose::Past)?.as_nanosecond();
+    let ns = parse(text, &ZonedDateTime::now(), Purpose::Past)?.as_nanosecond();
     u64::try_from(ns.max(0)).map_err(|_| format!("`{text}` is too far in the future"))
 }
 
 /// Parses a time for a file's `mtime_ns` or `atime_ns`.
 pub(crate) fn parse_file_time(text: &str) -> Result<u64, String> {
-    let ns = parse(text, &Zoned::now(), Purpose::FileTime)?.as_nanosecond();
+    let ns = parse(text, &ZonedDateTime::now(), Purpose::FileTime)?.as_nanosecond();
     file_time::encode(ns).ok_or_else(|| format!("`{text}` is not a time from 1601 to 2554"))
 }
 
-fn parse(text: &str, now: &Zoned, purpose: Purpose) -> Result<Timestamp, String> {
+fn parse(text: &str, now: &ZonedDateTime, purpose: Purpose) -> Result<Timestamp, String> {
     let tidy = text.split_whitespace().collect::<Vec<_>>().join(" ");
     if let Some(found) = absolute(&tidy).or_else(|| relative(&tidy, now, purpose)) {
         return Ok(found);
@@ -101,7 +101,7 @@ fn absolute(text: &str) -> Option<Timestamp> {
         let seconds = i64::try_from(ns / 1_000_000_000).ok()?;
         return Timestamp::new(seconds, (ns % 1_000_000_000) as i32).ok();
     }
-    let zoned = || text.parse::<Zoned>().ok();
+    let zoned = || text.parse::<ZonedDateTime>().ok();
     // RFC 2822 reads an unknown abbreviation, such as CET, as UTC.
     let has_offset = text.rsplit(' ').next().and_then(offset).is_some();
     let of_mail = || rfc2822::parse(text).ok().filter(|_| has_offset);
@@ -111,7 +111,7 @@ fn absolute(text: &str) -> Option<Timestamp> {
 }
 
 /// `now`, `2h ago`, `an hour ago`, `last week`, `-2h`, `+2h`, `in 2 months`.
-fn relative(text: &str, now: &Zoned, purpose: Purpose) -> Option<Timestamp> {
+fn relative(text: &str, now: &ZonedDateTime, purpose: Purpose) -> Option<Timestamp> {
     // The case is kept for `duration::parse`, which refuses `M` as ambiguous.
     let lower = text.to_ascii_lowercase();
     let after = |prefix: &str| lower.starts_with(prefix).then(|| &text[prefix.len()..]);
@@ -154,7 +154,7 @@ fn span(text: &str) -> Option<Span> {
 }
 
 /// A day, a time of day and an offset, in any order. One of the first two is enough.
-fn civil(text: &str, now: &Zoned, purpose: Purpose) -> Option<(DateTime, TimeZone)> {
+fn civil(text: &str, now: &ZonedDateTime, purpose: Purpose) -> Option<(DateTime, TimeZone)> {
     // With a bracket it names a time zone, and `absolute` did not know that one.
     if !text.contains('[')
         && let Ok(local) = text.parse()

@@ -180,7 +180,7 @@ pub(crate) fn time_in_full(ns: u64) -> String {
 fn format_time(ns: u64, zone: &TimeZone, format: &str) -> String {
     match Timestamp::from_nanosecond(file_time::decode(ns)) {
         Ok(timestamp) => timestamp
-            .to_zoned(zone.clone())
+            .to_zoned_datetime(zone.clone())
             .strftime(format)
             .to_string(),
         // Beyond the year 9999: the number says it best.

@@ -177,7 +177,7 @@ fn canonical(host: &str) -> String {
 #[cfg(test)]
 mod tests {
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     fn path(typed: &str) -> Result<Option<&[u8]>, String> {
         let namenodes = ["nn1.example:8020".to_owned(), "127.0.0.1:9870".to_owned()];

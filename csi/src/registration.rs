@@ -113,7 +113,7 @@ mod tests {
     use futures::FutureExt;
     use prost::Message;
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::{DATA, END_HEADERS, END_STREAM, HEADERS, PREFACE, SETTINGS, answer, frame, reply};
     use crate::messages::RegistrationInfo;

@@ -23,7 +23,7 @@ mod tests {
     use std::time::Duration;
 
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
     use serde::{Deserialize, Serialize};
 
     use super::*;

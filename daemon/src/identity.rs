@@ -24,7 +24,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use rand::RngCore;
+use rand::Rng;
 use serde::{Deserialize, Serialize};
 
 use crate::disk::{Caching, Disk, DiskLock, OpenMode, create_dir_all_synced, read_file};
@@ -107,7 +107,7 @@ impl DataDir {
         path: &Path,
         kind: &'static str,
         layout: u32,
-        rng: &mut dyn RngCore,
+        rng: &mut dyn Rng,
     ) -> Result<DataDir, DataDirError> {
         expect_unlocked(&*disk, path)?;
         create_dir_all_synced(&*disk, path)?;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use cairn_protocol::messages::storage::StorageClass;
 use futures::future::BoxFuture;
 use futures::future::join_all;
-use rand::RngCore;
+use rand::{Rng, SeedableRng};
 use rand::rngs::StdRng;
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -80,7 +80,7 @@ impl Datanode {
     ) -> Result<Self, DatanodeError> {
         config.validate()?;
         let tls = tls(&config)?;
-        let (volumes, rng) = {
+        let (volumes, mut rng) = {
             let options = VolumeOptions {
                 reserve_bytes: config.reserve.bytes(),
                 disk_timeout: config.disk_timeout,
@@ -112,7 +112,7 @@ impl Datanode {
                 address: config.listen.clone(),
                 source,
             })?;
-        let introduction = introduction(&config, bound.port(), rng.clone());
+        let introduction = introduction(&config, bound.port(), rng.fork());
         let parts = Parts::new(&config, &volumes, &introduction, tls.clone(), tasks);
         let datanode = Self {
             address: introduction.address.clone(),

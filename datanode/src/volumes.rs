@@ -13,7 +13,7 @@ use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use rand::RngCore;
+use rand::Rng;
 
 use cairn_daemon::disk::Disk;
 use cairn_daemon::durable::{self, DurableError, Magic};
@@ -54,7 +54,7 @@ impl Volumes {
         paths: &[PathBuf],
         options: VolumeOptions,
         adopt: bool,
-        rng: &mut dyn RngCore,
+        rng: &mut dyn Rng,
     ) -> Result<Self, DatanodeError> {
         check_unlocked(&**disk, paths)?;
         let roster = Roster::read(&**disk, paths);
@@ -267,7 +267,7 @@ fn agree_on_uuid(
     disk: &dyn Disk,
     dirs: &mut Vec<DataDir>,
     left_out: &mut Vec<VolumeReport>,
-    rng: &mut dyn RngCore,
+    rng: &mut dyn Rng,
 ) -> Result<Uuid, DatanodeError> {
     let mut uuids = Vec::new();
     for dir in std::mem::take(dirs) {

@@ -14,7 +14,7 @@ use cairn_daemon::identity::{DataDir, Uuid};
 use cairn_protocol::messages::admin::{GreetReply, GreetRequest};
 use cairn_protocol::rpc::{Hello, Peers, RpcError};
 use cairn_protocol::{ErrorCode, Method, level};
-use rand::RngCore;
+use rand::Rng;
 use rand::rngs::StdRng;
 use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};

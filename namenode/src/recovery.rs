@@ -11,8 +11,8 @@ use cairn_daemon::disk::{Disk, RealDisk};
 use cairn_daemon::identity::{DataDir, Identity, Uuid};
 use cairn_protocol::ids::{ChunkId, SessionId};
 use cairn_protocol::level;
-use rand::rngs::OsRng;
-use rand::{Rng, TryRngCore};
+use rand::rngs::SysRng;
+use rand::{RngExt, TryRng};
 
 use crate::backup::{Backup, copy_file};
 use crate::config::NamenodeConfig;
@@ -142,7 +142,7 @@ async fn fill(
         .applied_log_id()
         .map_or((0, 0), |it| (it.leader_id.term, it.index));
     let mut key_secret = vec![0; 32];
-    OsRng.try_fill_bytes(&mut key_secret)?;
+    SysRng.try_fill_bytes(&mut key_secret)?;
     let now_ns = doors.clock.now_ns();
     let begin = BeginRecovery {
         key_secret,

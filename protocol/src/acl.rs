@@ -104,7 +104,7 @@ pub fn encode(entries: impl IntoIterator<Item = Entry>) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::{Entry, Tag, VERSION, decode, encode};
 

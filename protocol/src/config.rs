@@ -78,7 +78,7 @@ mod tests {
     use std::path::Path;
 
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::{TracingSettings, load, parse};
 

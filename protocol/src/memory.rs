@@ -51,7 +51,7 @@ mod tests {
 
     use rand::rngs::StdRng;
     use rand::seq::IndexedRandom;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     const MACHINE: (&str, &str) = ("proc/meminfo", "MemTotal:   8 kB\nMemFree: 1 kB\n");
 

@@ -48,7 +48,7 @@ pub use resolver::resolve;
 pub(crate) use stream::reregister;
 pub use stream::{ReadHalf, Stream, WriteHalf};
 pub(crate) use tls::refused_certificate;
-pub use tls::{Certificate, Proof, Role, Roles, Tls, TlsError};
+pub use tls::{Certificate, Proof, Role, Roles, Tls, TlsError, crypto_provider};
 
 /// Connects to `host:port`. Waits as long as the resolver and the kernel do: callers set a timeout.
 ///

@@ -83,7 +83,7 @@ def _start_maintenance(connection: Connection) -> None:
     try:
         threading.Thread(target=connection.maintain, name="cairnfs-credentials", daemon=True).start()
     except RuntimeError:
-        # From Python 3.12, an exit handler cannot start a thread. It needs none either.
+        # An exit handler cannot start a thread. It needs none either.
         if threading.main_thread().is_alive():
             raise
 

@@ -261,9 +261,6 @@ def test_writing(fs, top, tmp_path, symlink, wrapper):
     plans = [(end, "w", befores[1]) for end in ENDS] + [(block, "a+", {})]
     plans += [(end, rng.choice("wxa"), rng.choice(befores)) for end in ENDS * 2]
     for index, (end, mode, before) in enumerate(plans):
-        # In Python 3.13.0, it is the local file that loses its bytes.
-        if end is dropped and "gzip" in wrapper:
-            continue
         program = SimpleNamespace(wrapper=wrapper, end=end, mode=mode, before=before, text=text_options(rng))
         program.pieces = [random_text(rng) for _ in range(rng.randrange(4))]
         local = run_writer(LOCAL, f"{tmp_path}/{index}", program, os.symlink)

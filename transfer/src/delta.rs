@@ -133,7 +133,7 @@ async fn read_checksum(fs: &FileSystem, inode: u64, range: Range<u64>) -> Result
 #[cfg(test)]
 mod tests {
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::{Delta, Extent};
 

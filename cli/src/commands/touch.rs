@@ -10,7 +10,7 @@ use cairn_protocol::messages::common::InodeKind;
 use cairn_protocol::messages::operation::IfExists;
 use clap::Args;
 use futures::future::join_all;
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 
 use crate::batches::independent;
 use crate::instant::parse_file_time;
@@ -187,7 +187,7 @@ fn parse_stamp(text: &str) -> Result<u64, String> {
     let parsed = || -> Option<u64> {
         let (year, rest) = digits.split_at(digits.len() - 8);
         let year = match year.len() {
-            0 => i64::from(Zoned::now().year()),
+            0 => i64::from(ZonedDateTime::now().year()),
             2 => {
                 let year: i64 = year.parse().ok()?;
                 year + if year < 69 { 2000 } else { 1900 }

@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::{Purpose, parse, parse_file_time, parse_past};
 use crate::output::time_in_full;
@@ -11,8 +11,8 @@ use crate::output::time_in_full;
 fn local(text: &str, purpose: Purpose) -> Result<String, String> {
     let zone = TimeZone::posix("CET-1CEST,M3.5.0,M10.5.0/3").unwrap();
     let now: Timestamp = "2026-02-04T09:30Z".parse().unwrap();
-    let found = parse(text, &now.to_zoned(zone.clone()), purpose)?;
-    Ok(found.to_zoned(zone).strftime("%F %R").to_string())
+    let found = parse(text, &now.to_zoned_datetime(zone.clone()), purpose)?;
+    Ok(found.to_zoned_datetime(zone).strftime("%F %R").to_string())
 }
 
 #[test]

@@ -197,7 +197,7 @@ mod tests {
     use cairn_protocol::checksum::crc32c;
     use cairn_protocol::messages::transfer::{ChunkRange, ReadRanges, ReadRangesReply};
     use prost::Message;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::verify;
 

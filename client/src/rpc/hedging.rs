@@ -105,7 +105,7 @@ impl Hedging {
         // Relaxed: a count of its own.
         let _ = self
             .budget
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |parts| {
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, |parts| {
                 (parts < HEDGES_MAX * READS_PER_HEDGE).then_some(parts + 1)
             });
     }
@@ -114,7 +114,7 @@ impl Hedging {
     pub(crate) fn spend(&self) -> bool {
         let spent = self
             .budget
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |parts| {
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, |parts| {
                 parts.checked_sub(READS_PER_HEDGE)
             });
         spent.is_ok()

@@ -7,7 +7,7 @@ use std::time::Duration;
 use cairn_client::{FileSystem, WriteOptions};
 use futures::future::join_all;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::fake::{FakeCluster, pattern};
 

@@ -202,7 +202,7 @@ mod tests {
     use std::path::{Path, PathBuf};
 
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::{MountEntry, locate, mount_points};
 

@@ -21,7 +21,7 @@ use std::io;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use rand::{Rng, RngCore};
+use rand::Rng;
 
 use self::handle::SimFileHandle;
 use self::tree::{NodeId, Tree};
@@ -117,7 +117,7 @@ impl SimDisk {
 
     /// Power loss: keeps what was synced and a random part of the rest. Handles, mounts and locks are gone.
     pub fn crash(&self, rng: &mut impl Rng) {
-        self.restart(|tree| tree.crash(Some(rng as &mut dyn RngCore)));
+        self.restart(|tree| tree.crash(Some(rng as &mut dyn Rng)));
     }
 
     /// Power loss that keeps only what was synced.

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use rand::RngCore;
+use rand::Rng;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// 16 random bytes that name a cluster or a directory.
@@ -12,7 +12,7 @@ pub struct Uuid(pub [u8; 16]);
 
 impl Uuid {
     /// A new one.
-    pub fn random(rng: &mut (impl RngCore + ?Sized)) -> Uuid {
+    pub fn random(rng: &mut (impl Rng + ?Sized)) -> Uuid {
         let mut bytes = [0; 16];
         rng.fill_bytes(&mut bytes);
         Uuid(bytes)

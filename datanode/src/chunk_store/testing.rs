@@ -9,7 +9,7 @@ use cairn_protocol::buffer::{self, Buffer};
 use cairn_protocol::checksum::crc32c;
 use cairn_protocol::ids::ChunkId;
 use rand::rngs::StdRng;
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 
 use super::{Appender, BlockChecksum, READ_MARGIN, StoreError, Volume, VolumeOptions};
 

@@ -160,7 +160,7 @@ impl Cursor {
 #[cfg(test)]
 mod tests {
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::{ChunkId, Cursor, FILE_BYTES};
 

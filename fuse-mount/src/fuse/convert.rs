@@ -8,12 +8,11 @@ use fuser::{FileAttr, FileHandle, FileType, FopenFlags, INodeNo, ReplyXattr};
 
 use super::{BLOCK_BYTES, BUFFER_BYTES};
 use crate::caller::Requester;
-use crate::errno::{Errno, Outcome};
 use crate::fs::MountedFs;
 use crate::locks::owners::LockCall;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::lock::LockSpace;
-use fuser::{LockOwner, Request};
+use fuser::{LockOwner, LockType, Mode, Request};
 
 /// The inode that the kernel knows by this number. The two differ in a snapshot.
 pub(super) fn inode_id(number: INodeNo) -> InodeId {
@@ -107,21 +106,20 @@ pub(super) fn plain_attr(attributes: &Attributes) -> FileAttr {
 }
 
 /// Converts the `l_type` of `fcntl` to a lock mode.
-pub(super) fn lock_mode(kind: i32) -> Option<LockMode> {
+fn lock_mode(kind: LockType) -> LockMode {
     match kind {
-        libc::F_RDLCK => Some(LockMode::Read),
-        libc::F_WRLCK => Some(LockMode::Write),
-        libc::F_UNLCK => Some(LockMode::Unlocked),
-        _ => None,
+        LockType::Read => LockMode::Read,
+        LockType::Write => LockMode::Write,
+        LockType::Unlock => LockMode::Unlocked,
     }
 }
 
 /// Converts a lock mode to the `l_type` of `fcntl`.
-pub(super) fn lock_type(mode: LockMode) -> i32 {
+pub(super) fn lock_type(mode: LockMode) -> LockType {
     match mode {
-        LockMode::Read => libc::F_RDLCK,
-        LockMode::Write => libc::F_WRLCK,
-        LockMode::Unlocked => libc::F_UNLCK,
+        LockMode::Read => LockType::Read,
+        LockMode::Write => LockType::Write,
+        LockMode::Unlocked => LockType::Unlock,
     }
 }
 
@@ -207,30 +205,34 @@ pub(super) fn requester(fs: &MountedFs, request: &Request) -> Requester {
 }
 
 /// Like [`requester`], with the umask of a request that creates an inode.
-pub(super) fn maker(fs: &MountedFs, request: &Request, umask: u32) -> Requester {
+pub(super) fn maker(fs: &MountedFs, request: &Request, umask: Mode) -> Requester {
     Requester {
-        umask: umask & 0o777,
+        umask: permissions(umask) & 0o777,
         ..requester(fs, request)
     }
+}
+
+pub(super) fn permissions(mode: Mode) -> u32 {
+    mode.bits().into()
 }
 
 pub(super) fn lock_call(
     (inode, handle): (INodeNo, FileHandle),
     (space, owner): (LockSpace, LockOwner),
     (start, end): (u64, u64),
-    kind: i32,
+    kind: LockType,
     pid: u32,
-) -> Outcome<LockCall> {
-    Ok(LockCall {
+) -> LockCall {
+    LockCall {
         inode: inode_id(inode),
         handle: handle.0,
         owner: owner.0,
         space,
-        mode: lock_mode(kind).ok_or(Errno::EINVAL)?,
+        mode: lock_mode(kind),
         start,
         end,
         pid,
-    })
+    }
 }
 
 #[cfg(test)]

@@ -17,7 +17,7 @@ use cairn_protocol::messages::common::Attributes;
 use cairn_protocol::repoll::repolled;
 use fuser::{
     INodeNo, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty,
-    ReplyEntry, ReplyLock, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyWrite, ReplyXattr, Request,
+    ReplyCopyFileRange, ReplyEntry, ReplyLock, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyWrite, ReplyXattr, Request,
 };
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -43,6 +43,7 @@ refuse!(
     ReplyEntry,
     ReplyLock,
     ReplyLseek,
+    ReplyCopyFileRange,
     ReplyOpen,
     ReplyStatfs,
     ReplyWrite,
@@ -137,7 +138,7 @@ impl Adapter {
         &self,
         request: &Request,
         reply: ReplyEmpty,
-        call: Outcome<LockCall>,
+        call: LockCall,
         waits: bool,
     ) {
         let (fs, thread) = (self.fs.clone(), Thread(request.pid()));
@@ -146,10 +147,10 @@ impl Adapter {
         let work = async move {
             match wait {
                 Some((registration, gate)) => {
-                    Box::pin(gate.wait_for_lock(&fs, id, call?, thread, &registration.interrupted))
+                    Box::pin(gate.wait_for_lock(&fs, id, call, thread, &registration.interrupted))
                         .await
                 }
-                None => fs.set_lock(call?, thread, None).await,
+                None => fs.set_lock(call, thread, None).await,
             }
         };
         self.answer(request, reply, work, |reply, ()| reply.ok());

@@ -7,6 +7,17 @@ use fuser::{InitFlags, KernelConfig};
 use super::{Adapter, REQUEST_BYTES_MAX};
 use crate::fs::direct_reads::background_max;
 
+/// The minor version of the FUSE protocol that a mount announces. fuser announces the newest that it
+/// knows, but a takeover needs the same reply to `INIT` from both releases.
+const PROTOCOL_MINOR: u32 = 44;
+
+/// Puts the mount's version into the `fuse_init_out` of a reply, whose header has 16 bytes.
+pub(super) fn set_version(reply: &mut [u8]) {
+    if let Some(minor) = reply.get_mut(20..24) {
+        minor.copy_from_slice(&PROTOCOL_MINOR.to_ne_bytes());
+    }
+}
+
 /// What an earlier process has agreed with the kernel, which a successor cannot negotiate again.
 #[derive(Clone, Copy)]
 pub(super) struct Agreement {
@@ -28,6 +39,9 @@ impl Agreement {
 
 impl Adapter {
     pub(super) fn negotiate(&mut self, config: &mut KernelConfig) -> io::Result<()> {
+        // fuser asks for these by default. The second changes the layout of a request, which the
+        // other release in a takeover would misread.
+        config.remove_capabilities(InitFlags::FUSE_ASYNC_DIO | InitFlags::FUSE_SETXATTR_EXT);
         // Each is optional, because an older kernel may lack it.
         let wanted = [
             InitFlags::FUSE_DO_READDIRPLUS,

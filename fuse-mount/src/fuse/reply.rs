@@ -257,11 +257,11 @@ pub(super) fn add_entries(
     if let Some(own) = own {
         // The kernel uses only the inode number of these two.
         let mut attr = file_attr(fs, own);
-        if offset == 0 && reply.add(attr.ino, 1, ".", &zero, &attr, GENERATION) {
+        if offset == 0 && reply.add(1, ".", &zero, &attr, GENERATION) {
             return None;
         }
         attr.ino = kernel_inode(fs.parent_of(own));
-        if offset <= 1 && reply.add(attr.ino, 2, "..", &zero, &attr, GENERATION) {
+        if offset <= 1 && reply.add(2, "..", &zero, &attr, GENERATION) {
             return None;
         }
     }
@@ -277,7 +277,6 @@ pub(super) fn add_entries(
         let keep = keep.min(keep_name);
         let (name, cookie) = (OsStr::from_bytes(&entry.name), cookie(first + count));
         if reply.add(
-            attr.ino,
             cookie,
             name,
             &keep,

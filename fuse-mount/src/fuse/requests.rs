@@ -5,7 +5,6 @@ use std::ffi::OsStr;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
-use std::time::SystemTime;
 
 use cairn_client::AttributeChange;
 use cairn_protocol::file_time;
@@ -13,15 +12,15 @@ use cairn_protocol::messages::common::InodeKind;
 use cairn_protocol::messages::lock::LockSpace;
 use cairn_protocol::messages::operation::XattrMode;
 use fuser::{
-    BsdFileFlags, CopyFileRangeFlags, FileHandle, Filesystem, FopenFlags, INodeNo, IoctlFlags,
-    KernelConfig, LockOwner, OpenFlags, Owner, PollEvents, PollFlags, PollNotifier, RenameFlags,
+    FallocateFlags, FileType, LockType, Mode, ReplyCopyFileRange, SecurityContext, SetAttr, Whence, XattrFlags, CopyFileRangeFlags, FileHandle, Filesystem, FopenFlags, INodeNo, IoctlFlags,
+    KernelConfig, LockOwner, OpenFlags, Owner, PollEvents, PollNotifier, RenameFlags,
     ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry,
     ReplyIoctl, ReplyLock, ReplyLseek, ReplyOpen, ReplyPoll, ReplyStatfs, ReplyStatx, ReplyWrite,
     ReplyXattr, Request, RequestId, StatxMask, TimeOrNow, WriteFlags,
 };
 
 use super::convert::{
-    NOBODY, file_attr, inode_id, is_alias, lock_call, lock_type, maker, reply_xattr, requester,
+    NOBODY, file_attr, inode_id, is_alias, lock_call, lock_type, maker, permissions, reply_xattr, requester,
 };
 use super::{Adapter, pause};
 use crate::caller::Thread;
@@ -79,7 +78,6 @@ impl Filesystem for Adapter {
         _request: &Request,
         _inode: INodeNo,
         _handle: Option<FileHandle>,
-        _flags: u32,
         _mask: StatxMask,
         reply: ReplyStatx,
     ) {
@@ -90,18 +88,8 @@ impl Filesystem for Adapter {
         &self,
         request: &Request,
         inode: INodeNo,
-        mode: Option<u32>,
-        uid: Option<u32>,
-        gid: Option<u32>,
-        size: Option<u64>,
-        atime: Option<TimeOrNow>,
-        mtime: Option<TimeOrNow>,
-        _ctime: Option<SystemTime>,
+        changes: SetAttr,
         handle: Option<FileHandle>,
-        _crtime: Option<SystemTime>,
-        _chgtime: Option<SystemTime>,
-        _bkuptime: Option<SystemTime>,
-        _flags: Option<BsdFileFlags>,
         _kill_suid_gid: bool,
         reply: ReplyAttr,
     ) {
@@ -109,12 +97,13 @@ impl Filesystem for Adapter {
         if handle.is_some_and(|it| self.is_lost(it)) {
             return reply.error(fuser::Errno::EIO);
         }
+        let SetAttr { mode, uid, gid, size, atime, mtime, .. } = changes;
         let specific = |time: Option<TimeOrNow>| match time {
             Some(TimeOrNow::SpecificTime(time)) => Some(file_time::from_system_time(time)),
             Some(TimeOrNow::Now) | None => None,
         };
         let change = AttributeChange {
-            mode: mode.map(|mode| mode & 0o7777),
+            mode: mode.map(permissions),
             uid,
             gid,
             atime_ns: specific(atime),
@@ -167,21 +156,23 @@ impl Filesystem for Adapter {
         request: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        umask: u32,
+        kind: FileType,
+        mode: Mode,
+        umask: Mode,
         rdev: u32,
         _owner: Owner,
+        _labels: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
         let parent = self.number(parent);
         self.note_new_name(request, parent, name);
-        let kind = match mode & libc::S_IFMT {
-            libc::S_IFREG | 0 => InodeKind::File,
-            libc::S_IFIFO => InodeKind::Fifo,
-            libc::S_IFSOCK => InodeKind::Socket,
-            libc::S_IFCHR => InodeKind::CharDevice,
-            libc::S_IFBLK => InodeKind::BlockDevice,
-            _ => return reply.error(fuser::Errno::EINVAL),
+        let kind = match kind {
+            FileType::RegularFile => InodeKind::File,
+            FileType::NamedPipe => InodeKind::Fifo,
+            FileType::Socket => InodeKind::Socket,
+            FileType::CharDevice => InodeKind::CharDevice,
+            FileType::BlockDevice => InodeKind::BlockDevice,
+            FileType::Directory | FileType::Symlink => return reply.error(fuser::Errno::EINVAL),
         };
         let (fs, who, bytes) = (
             self.fs.clone(),
@@ -189,7 +180,7 @@ impl Filesystem for Adapter {
             name.as_bytes().to_vec(),
         );
         self.answer_entry(request, reply, (parent, name), async move {
-            fs.make_node(who, inode_id(parent), &bytes, kind, mode & 0o7777, rdev)
+            fs.make_node(who, inode_id(parent), &bytes, kind, permissions(mode), rdev)
                 .await
         });
     }
@@ -199,9 +190,10 @@ impl Filesystem for Adapter {
         request: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        umask: u32,
+        mode: Mode,
+        umask: Mode,
         _owner: Owner,
+        _labels: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
         let parent = self.number(parent);
@@ -212,7 +204,7 @@ impl Filesystem for Adapter {
             name.as_bytes().to_vec(),
         );
         self.answer_entry(request, reply, (parent, name), async move {
-            fs.mkdir(who, inode_id(parent), &bytes, mode & 0o7777).await
+            fs.mkdir(who, inode_id(parent), &bytes, permissions(mode)).await
         });
     }
 
@@ -247,6 +239,7 @@ impl Filesystem for Adapter {
         name: &OsStr,
         target: &Path,
         _owner: Owner,
+        _labels: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
         let parent = self.number(parent);
@@ -306,11 +299,12 @@ impl Filesystem for Adapter {
         request: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        umask: u32,
-        flags: i32,
+        mode: Mode,
+        umask: Mode,
+        OpenFlags(flags): OpenFlags,
         _kill_suid_gid: bool,
         _owner: Owner,
+        _labels: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
         let parent = self.number(parent);
@@ -321,7 +315,7 @@ impl Filesystem for Adapter {
             maker(&self.fs, request, umask),
         );
         let work = async move {
-            let made = fs.create_or_open(who, inode_id(parent), &bytes, mode & 0o7777, flags);
+            let made = fs.create_or_open(who, inode_id(parent), &bytes, permissions(mode), flags);
             Ok((made.await?, Some((parent, bytes))))
         };
         let work = self.changing(parent, Some(name.as_bytes()), work);
@@ -333,17 +327,18 @@ impl Filesystem for Adapter {
         &self,
         request: &Request,
         parent: INodeNo,
-        mode: u32,
-        umask: u32,
-        flags: i32,
+        mode: Mode,
+        umask: Mode,
+        OpenFlags(flags): OpenFlags,
         _kill_suid_gid: bool,
         _owner: Owner,
+        _labels: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
         let parent = self.number(parent);
         let (fs, who) = (self.fs.clone(), maker(&self.fs, request, umask));
         self.answer_created(request, reply, flags, async move {
-            let made = fs.create_unnamed(who, inode_id(parent), mode & 0o7777);
+            let made = fs.create_unnamed(who, inode_id(parent), permissions(mode));
             Ok((made.await?, None))
         });
     }
@@ -445,8 +440,7 @@ impl Filesystem for Adapter {
         owner: LockOwner,
         start: u64,
         end: u64,
-        kind: i32,
-        _pid: u32,
+        kind: LockType,
         reply: ReplyLock,
     ) {
         let inode = self.number(inode);
@@ -457,13 +451,13 @@ impl Filesystem for Adapter {
         let owner = (LockSpace::Posix, owner);
         let call = lock_call((inode, handle), owner, (start, end), kind, pid);
         let fs = self.fs.clone();
-        let work = async move { fs.get_lock(call?).await };
+        let work = async move { fs.get_lock(call).await };
         self.answer(request, reply, work, move |reply, holder| match holder {
             Some(holder) => {
                 let kind = lock_type(holder.mode());
                 reply.locked(holder.start, holder.end, kind, holder.pid);
             }
-            None => reply.locked(start, end, libc::F_UNLCK, 0),
+            None => reply.locked(start, end, LockType::Unlock, 0),
         });
     }
 
@@ -475,7 +469,7 @@ impl Filesystem for Adapter {
         owner: LockOwner,
         start: u64,
         end: u64,
-        kind: i32,
+        kind: LockType,
         pid: u32,
         sleep: bool,
         reply: ReplyEmpty,
@@ -496,7 +490,7 @@ impl Filesystem for Adapter {
         inode: INodeNo,
         handle: FileHandle,
         owner: LockOwner,
-        kind: i32,
+        kind: LockType,
         pid: u32,
         sleep: bool,
         reply: ReplyEmpty,
@@ -612,12 +606,13 @@ impl Filesystem for Adapter {
         inode: INodeNo,
         name: &OsStr,
         value: &[u8],
-        flags: i32,
+        flags: XattrFlags,
         _position: u32,
+        _kill_sgid: bool,
         reply: ReplyEmpty,
     ) {
         let inode = self.number(inode);
-        let mode = match flags {
+        let mode = match flags.bits() {
             0 => XattrMode::Set,
             libc::XATTR_CREATE => XattrMode::Create,
             libc::XATTR_REPLACE => XattrMode::Replace,
@@ -683,7 +678,7 @@ impl Filesystem for Adapter {
         handle: FileHandle,
         offset: u64,
         length: u64,
-        mode: i32,
+        mode: FallocateFlags,
         reply: ReplyEmpty,
     ) {
         let inode = self.number(inode);
@@ -692,7 +687,7 @@ impl Filesystem for Adapter {
         }
         let (fs, who) = (self.fs.clone(), requester(&self.fs, request));
         let work = async move {
-            fs.allocate(who, inode_id(inode), (offset, length), mode)
+            fs.allocate(who, inode_id(inode), (offset, length), mode.bits())
                 .await
         };
         let work = self.changing(inode, None, work);
@@ -721,9 +716,8 @@ impl Filesystem for Adapter {
         _request: &Request,
         _inode: INodeNo,
         _handle: FileHandle,
-        _notifier: PollNotifier,
         _events: PollEvents,
-        _flags: PollFlags,
+        _notifier: Option<PollNotifier>,
         reply: ReplyPoll,
     ) {
         reply.error(fuser::Errno::ENOSYS);
@@ -734,30 +728,18 @@ impl Filesystem for Adapter {
         request: &Request,
         inode: INodeNo,
         handle: FileHandle,
-        offset: i64,
-        whence: i32,
+        offset: u64,
+        whence: Whence,
         reply: ReplyLseek,
     ) {
         let inode = self.number(inode);
         if self.is_lost(handle) {
             return reply.error(fuser::Errno::EIO);
         }
-        let data = match whence {
-            libc::SEEK_DATA => true,
-            libc::SEEK_HOLE => false,
-            _ => return reply.error(fuser::Errno::EINVAL),
-        };
-        let Ok(offset) = u64::try_from(offset) else {
-            return reply.error(fuser::Errno::ENXIO);
-        };
+        let data = whence == Whence::Data;
         let fs = self.fs.clone();
         let work = async move { fs.seek(inode_id(inode), offset, data).await };
-        self.answer(request, reply, work, |reply, found| {
-            match i64::try_from(found) {
-                Ok(found) => reply.offset(found),
-                Err(_) => reply.error(fuser::Errno::EOVERFLOW),
-            }
-        });
+        self.answer(request, reply, work, ReplyLseek::offset);
     }
 
     fn copy_file_range(
@@ -771,7 +753,7 @@ impl Filesystem for Adapter {
         target_offset: u64,
         length: u64,
         _flags: CopyFileRangeFlags,
-        reply: ReplyWrite,
+        reply: ReplyCopyFileRange,
     ) {
         let source = self.number(source);
         let target = self.number(target);
@@ -785,9 +767,6 @@ impl Filesystem for Adapter {
         );
         let work = async move { fs.copy_range(who, from, to, length).await };
         let work = self.changing(target, None, work);
-        self.answer(request, reply, work, |reply, copied| {
-            // At most COPY_BYTES_MAX.
-            reply.written(u32::try_from(copied).unwrap_or(u32::MAX));
-        });
+        self.answer(request, reply, work, ReplyCopyFileRange::copied);
     }
 }

@@ -25,7 +25,7 @@ use tokio_util::task::TaskTracker;
 
 use super::convert::{kernel_inode, lock_type};
 use super::failed_writes::FailedWrites;
-use super::init::Agreement;
+use super::init::{self, Agreement};
 use super::journaling::WaitingRequests;
 use super::notify::{notify, pass_on};
 use super::pause::{Gate, PARK};
@@ -144,7 +144,8 @@ impl Standby {
         let descriptor = replaced.as_raw_fd();
         link::send(&kernel, &identity.init_request, &[])?;
         let session = Session::from_fd(adapter, replaced, options.acl, options)?;
-        let (init_reply, _) = link::receive(&kernel)?;
+        let (mut init_reply, _) = link::receive(&kernel)?;
+        init::set_version(&mut init_reply);
         let notifier = session.notifier();
         let is_paused = fs.paused.subscribe();
         fs.paused.send_replace(true);

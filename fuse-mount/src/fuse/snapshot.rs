@@ -147,7 +147,7 @@ impl Filesystem for SnapshotAdapter {
             // The kernel uses only the inode number of these two.
             let mut attr = self.attr(&own);
             for (next, name) in [(1, "."), (2, "..")] {
-                if offset < next && reply.add(attr.ino, next, name, &TTL, &attr, GENERATION) {
+                if offset < next && reply.add(next, name, &TTL, &attr, GENERATION) {
                     return reply.ok();
                 }
                 if inode != INodeNo::ROOT {
@@ -156,7 +156,7 @@ impl Filesystem for SnapshotAdapter {
             }
             for (index, entry) in (first..).zip(page.iter().skip(start)) {
                 let (attr, name) = (self.attr(&entry.attributes), OsStr::from_bytes(&entry.name));
-                if reply.add(attr.ino, cookie(index), name, &TTL, &attr, GENERATION) {
+                if reply.add(cookie(index), name, &TTL, &attr, GENERATION) {
                     break;
                 }
             }

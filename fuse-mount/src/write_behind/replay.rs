@@ -119,7 +119,7 @@ pub async fn replay(client: &FileSystem, journal: &Journal) -> anyhow::Result<Re
 /// Keeps the dead process's locks and delegations from expiring during a long replay.
 async fn keep_alive(client: &FileSystem, orphan: Option<u64>) -> Infallible {
     let Some(session) = orphan else {
-        return std::future::pending().await;
+        std::future::pending::<!>().await
     };
     loop {
         // It may have ended already.

@@ -152,6 +152,7 @@ pub(super) async fn list_buckets(
             break;
         }
         buckets.push(Bucket {
+            bucket_arn: None,
             bucket_region: Some(REGION.to_owned()),
             creation_date: Some(timestamp(directory.btime_ns)),
             name: Some(name),
@@ -201,6 +202,7 @@ pub(super) async fn create_bucket(
     }
     made.map_err(translate)?;
     Ok(S3Response::new(CreateBucketOutput {
+        bucket_arn: None,
         location: Some(format!("/{}", input.bucket)),
     }))
 }

@@ -32,7 +32,7 @@ pub(super) fn parse(text: &str) -> Option<SystemTime> {
     };
     // `%Y` would read the year "94" as one in the first century.
     let has_full_year = |time: &jiff::Timestamp| Offset::UTC.to_datetime(*time).year() >= 1000;
-    time.ok().filter(has_full_year).map(SystemTime::from)
+    time.ok().filter(has_full_year)?.try_into().ok()
 }
 
 #[cfg(test)]
@@ -68,7 +68,7 @@ mod tests {
                 "%a %b %e %T %Y",
                 "%Y%m%dT%H%M%SZ",
             ] {
-                assert_eq!(parse(&time.strftime(format).to_string()), Some(time.into()), "{format}");
+                assert_eq!(parse(&time.strftime(format).to_string()), Some(time.try_into().unwrap()), "{format}");
             }
         }
     }

@@ -88,6 +88,7 @@ pub(super) async fn get_bucket_encryption(
             kms_master_key_id: None,
             sse_algorithm: ServerSideEncryption::from_static(AES256),
         }),
+        blocked_encryption_types: None,
         bucket_key_enabled: Some(false),
     };
     Ok(S3Response::new(GetBucketEncryptionOutput {

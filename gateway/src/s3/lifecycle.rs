@@ -44,7 +44,7 @@ pub(super) fn check_document(xml: &str) -> S3Result<()> {
         let parent = open.last().copied().unwrap_or("");
         match reader.read_event().map_err(malformed)? {
             Event::Start(start) => {
-                let name = String::from_utf8_lossy(start.name().0);
+                let name = start.name().0;
                 let Some(known) = children(parent).iter().find(|it| **it == name) else {
                     return Err(s3_error!(
                         NotImplemented,
@@ -64,7 +64,7 @@ pub(super) fn check_document(xml: &str) -> S3Result<()> {
             _ if matches!(parent, "ID" | "Status" | "Prefix") => {}
             Event::Text(text) if text.trim_ascii().is_empty() => {}
             Event::Text(text)
-                if parent.starts_with("Days") && text.iter().all(u8::is_ascii_digit) => {}
+                if parent.starts_with("Days") && text.bytes().all(|it| it.is_ascii_digit()) => {}
             _ => return Err(malformed(format!("unexpected text in <{parent}>"))),
         }
     }

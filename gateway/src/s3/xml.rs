@@ -84,7 +84,7 @@ pub(super) fn simplify(xml: &str) -> S3Result<String> {
     let is_ascii = xml.is_ascii();
     loop {
         let event = reader.read_event().map_err(malformed)?;
-        let text = str::from_utf8(&event).map_err(malformed)?;
+        let text: &str = &event;
         match &event {
             Event::Start(_) => simple.extend(["<", text, ">"]),
             Event::End(_) => simple.extend(["</", text, ">"]),
@@ -99,8 +99,8 @@ pub(super) fn simplify(xml: &str) -> S3Result<String> {
             }
             Event::Decl(declaration) => {
                 let encoding = declaration.encoding().transpose().map_err(malformed)?;
-                let is_utf8 = |name: &[u8]| {
-                    name.eq_ignore_ascii_case(b"utf-8") || name.eq_ignore_ascii_case(b"utf8")
+                let is_utf8 = |name: &str| {
+                    name.eq_ignore_ascii_case("utf-8") || name.eq_ignore_ascii_case("utf8")
                 };
                 if !is_ascii && encoding.is_some_and(|name| !is_utf8(&name)) {
                     return Err(malformed("the encoding must be UTF-8"));

@@ -135,7 +135,7 @@ impl IssuerClient {
     pub fn new(issuer: &str, client_id: &str, ca: &[u8]) -> Result<Self> {
         let url = secure_url(issuer)?;
         // This fails only if a provider is installed already.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        let _ = cairn_protocol::net::crypto_provider().install_default();
         let mut builder = Client::builder()
             .timeout(TIMEOUT)
             .connect_timeout(TIMEOUT / 3)

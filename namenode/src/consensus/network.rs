@@ -131,7 +131,7 @@ impl Link {
         request: &Req,
         timeout: Duration,
     ) -> Result<Rep, RPCError<TypeConfig>> {
-        let body = postcard::to_stdvec(request)
+        let body = postcard::to_vec(request)
             .map_err(|error| RPCError::Network(NetworkError::new(&error)))?;
         let bytes = u32::try_from(body.len()).unwrap_or(u32::MAX);
         let timeout = timeout.max(TIMEOUT_MIN) + TIMEOUT_PER_BYTE * bytes;
@@ -173,7 +173,7 @@ impl Link {
         data: Bytes,
         timeout: Duration,
     ) -> Result<Bytes, RpcError> {
-        let body = postcard::to_stdvec(header).map_err(|error| {
+        let body = postcard::to_vec(header).map_err(|error| {
             RpcError::new(
                 ErrorCode::Internal,
                 format!("encode snapshot piece: {error}"),
@@ -291,7 +291,7 @@ impl RaftNetworkV2<TypeConfig> for Link {
 
 /// Encodes an answer.
 pub(super) fn encode_body<T: Serialize>(body: &T) -> Result<Bytes, RpcError> {
-    postcard::to_stdvec(body)
+    postcard::to_vec(body)
         .map(Bytes::from)
         .map_err(|error| RpcError::new(ErrorCode::Internal, format!("encode raft body: {error}")))
 }

@@ -171,7 +171,7 @@ pub(super) fn encode_applied(
     log_id: LogId,
     membership: &StoredMembership,
 ) -> io::Result<AppliedState> {
-    let membership = postcard::to_stdvec(&membership.to_fields())
+    let membership = postcard::to_vec(&membership.to_fields())
         .map_err(|error| io::Error::other(format!("encode applied state: {error}")))?;
     Ok(AppliedState {
         index: log_id.index,

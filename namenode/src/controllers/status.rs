@@ -5,7 +5,7 @@ use cairn_protocol::ids::{ChunkId, DatanodeId, InodeId, MapId};
 use cairn_protocol::messages::admin::{ClusterCounts, DatanodeStatus};
 use cairn_protocol::messages::background::BackgroundStatus;
 use cairn_protocol::messages::storage::{StorageClass, StorageStatus};
-use rand::Rng;
+use rand::RngExt;
 use tokio::time::Instant;
 
 use super::chunks::decide::Health;

@@ -9,6 +9,7 @@ use std::io;
 use std::sync::{Arc, PoisonError, RwLock};
 
 use rustls::client::{WebPkiServerVerifier, verify_server_name};
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer, ServerName};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
@@ -418,9 +419,18 @@ fn proof(certificates: Option<&[CertificateDer<'_>]>) -> Proof {
     }
 }
 
+/// The cryptography of every TLS connection.
+#[expect(
+    deprecated,
+    reason = "ring has no post-quantum key exchange, but tokens and certificates use it too"
+)]
+pub fn crypto_provider() -> CryptoProvider {
+    rustls::crypto::ring::default_provider()
+}
+
 impl Configs {
     fn for_enrolment(anchor: Anchor) -> Result<Self, TlsError> {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(crypto_provider());
         let algorithms = provider.signature_verification_algorithms;
         let dial = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
@@ -435,7 +445,7 @@ impl Configs {
     }
 
     fn new(ca: &[u8], own: Option<(&[u8], &[u8])>) -> Result<Self, TlsError> {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(crypto_provider());
         let roots = Arc::new(roots(ca)?);
         let authority = |error: &dyn fmt::Display| TlsError::Authority(error.to_string());
         let revoked = revoked(ca)?;

@@ -21,7 +21,7 @@ use cairn_protocol::ids::DatanodeId;
 use cairn_protocol::messages::common::Caller;
 use cairn_protocol::net;
 use rand::rngs::StdRng;
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 use tempfile::TempDir;
 
 use super::{Wait, Watchdog, http};

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use rand::rngs::StdRng;
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 
 /// `len` bytes that depend on the seed alone.
 pub fn content(seed: u64, len: usize) -> Bytes {

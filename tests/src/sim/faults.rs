@@ -9,7 +9,7 @@ use std::time::Duration;
 use cairn_daemon::disk::Disk;
 use cairn_daemon::disk::sim::SimDisk;
 use cairn_protocol::ids::{ChunkId, NamenodeId};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::cluster::{Cluster, Stop};

@@ -8,7 +8,7 @@ use std::rc::Rc;
 
 use cairn_client::{Error, FileSystem};
 use cairn_protocol::messages::operation::{IfExists, RenameMode};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::trace::Trace;

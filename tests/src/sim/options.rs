@@ -6,7 +6,7 @@ use cairn_client::Timeouts;
 use cairn_daemon::config::ByteSize;
 use cairn_datanode::DatanodeConfig;
 use cairn_namenode::config::RaftSettings;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 /// What a cluster is made of. A seed draws it.

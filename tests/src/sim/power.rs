@@ -13,7 +13,7 @@ use bytes::Bytes;
 use cairn_client::{ClusterConfig, Error, FileSystem, Writer};
 use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::operation::RenameMode;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use tokio::time::sleep;
 

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use rand::rngs::StdRng;
-use rand::{Rng, RngCore, SeedableRng};
+use rand::{RngExt, Rng, SeedableRng};
 
 use super::caching;
 use super::checks::Checks;
@@ -169,7 +169,7 @@ fn run(
         cluster.client(&name, worker.run());
     }
     let config = cluster.client_config(power::CLIENT);
-    let power_rng = StdRng::seed_from_u64(rng.clone().next_u64());
+    let power_rng = rng.fork();
     cluster.client(
         power::CLIENT,
         power::write(config, models.clone(), power_rng, stop.clone()),

@@ -18,7 +18,7 @@ use cairn_protocol::messages::operation::{
     IfExists, OperationKind, Precondition, Rename, RenameMode,
 };
 use rand::rngs::StdRng;
-use rand::{Rng, RngCore};
+use rand::{RngExt, Rng};
 use tokio::time::sleep;
 
 use super::cluster::connect;

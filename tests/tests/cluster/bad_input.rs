@@ -25,7 +25,7 @@ use cairn_protocol::token::{Grant, GrantKind, KeyRing, TokenKey, mint};
 use cairn_protocol::{Method, net};
 use cairn_tests::harness::{ClusterOptions, MiniCluster, content};
 use rand::rngs::StdRng;
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 const ANSWER_MAX: Duration = Duration::from_secs(20);

@@ -33,7 +33,7 @@ use futures::future::join_all;
 use prost::Message;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
-use rand::{Rng, RngCore, SeedableRng};
+use rand::{RngExt, Rng, SeedableRng};
 
 use super::fuzz::{count_panics, panics, seed};
 

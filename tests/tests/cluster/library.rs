@@ -10,7 +10,7 @@ use cairn_client::{
 };
 use cairn_tests::harness::{ClusterOptions, MiniCluster, content};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncSeekExt, AsyncWriteExt};
 
 async fn start() -> (MiniCluster, FileSystem) {

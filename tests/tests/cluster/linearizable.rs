@@ -12,7 +12,7 @@ use cairn_tests::harness::{
     Call, ClusterOptions, Deed, MiniCluster, NAMES, Seen, Where, names_are_linearizable,
 };
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 

@@ -49,6 +49,6 @@ mod webhdfs;
 
 /// A client for plain HTTP. `reqwest` needs a TLS provider even for that.
 fn http_client() -> reqwest::ClientBuilder {
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let _ = cairn_protocol::net::crypto_provider().install_default();
     reqwest::Client::builder().tls_certs_only([])
 }

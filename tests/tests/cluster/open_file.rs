@@ -6,7 +6,7 @@ use cairn_protocol::ids::{DatanodeId, InodeId};
 use cairn_protocol::messages::operation::IfExists;
 use cairn_tests::harness::{ClusterOptions, MiniCluster, content};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::task::JoinSet;
 
 const SIZE_MAX: u64 = 6 << 20;

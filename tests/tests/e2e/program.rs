@@ -17,10 +17,10 @@ use tempfile::TempDir;
 /// Longest wait for anything. It says that a test hangs; nothing is measured by it.
 const PATIENCE: Duration = Duration::from_secs(240);
 
-/// The program under test: `target/<profile>/dfs`, where the tests are in `target/<profile>/deps`.
+/// The program under test: `target/<profile>/dfs`. A test is in `<profile>/build/<crate>/<hash>/out`.
 pub(crate) fn binary() -> PathBuf {
     let own = std::env::current_exe().expect("this test is a file");
-    let profile = own.ancestors().nth(2).expect("tests are in <profile>/deps");
+    let profile = own.ancestors().nth(5).expect("tests are below <profile>/build");
     let binary = profile.join("dfs");
     assert!(
         binary.is_file(),

@@ -129,7 +129,7 @@ fn a_program_that_cannot_be_had_is_named_and_where_it_is_required_a_failure() {
 #[test]
 fn the_bootstrap_refuses_a_compiler_that_exists_but_does_not_work() {
     let machine = Machine::new();
-    machine.add("cargo", "echo cargo 1.95.0");
+    machine.add("cargo", "echo cargo 1.100.1");
     machine.add("make", "");
     machine.add("g++", "exit 1");
     let done = machine.run("scripts/bootstrap");
@@ -148,7 +148,7 @@ fn the_bootstrap_refuses_a_libclang_that_does_not_load_or_finds_no_headers() {
         "BINDGEN_EXTRA_CLANG_ARGS='-nostdinc -idirafter /none'",
     ] {
         let machine = Machine::new();
-        machine.add("cargo", "echo cargo 1.95.0");
+        machine.add("cargo", "echo cargo 1.100.1");
         machine.add("libclang.so", "");
         // Should the bootstrap go on, it fails here instead of compiling RocksDB.
         fs::write(machine.0.path().join("target"), "").unwrap();

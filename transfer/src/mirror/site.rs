@@ -228,7 +228,7 @@ pub(crate) fn time_in(name: &[u8]) -> Option<u64> {
 pub fn parse_time(text: &[u8]) -> Option<u64> {
     let time = DateTime::strptime(TIME_FORMAT, text)
         .ok()?
-        .to_zoned(TimeZone::UTC)
+        .to_zoned_datetime(TimeZone::UTC)
         .ok()?;
     u64::try_from(time.timestamp().as_millisecond()).ok()
 }
@@ -237,7 +237,7 @@ pub fn parse_time(text: &[u8]) -> Option<u64> {
 mod tests {
     use cairn_client::Mirror;
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::{snapshot_name, time_in};
 

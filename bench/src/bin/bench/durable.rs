@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use cairn_client::FileSystem;
 use cairn_protocol::messages::operation::IfExists;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::local;
 use crate::report::Report;

@@ -166,7 +166,7 @@ mod tests {
     use cairn_protocol::messages::common::ClusterSettings;
     use cairn_protocol::messages::maintenance::SettingsChange;
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::{BackgroundSettings, as_toml, assign, background_as_toml};
 

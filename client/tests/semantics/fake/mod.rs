@@ -14,7 +14,7 @@ use cairn_protocol::messages::common::{Caller, DatanodeAddress, Extent, ReplicaT
 use cairn_protocol::messages::operation::{Commit, OperationKind, OutcomeKind};
 use cairn_protocol::messages::session::FailedReplica;
 use cairn_protocol::rpc::{ServerOptions, serve};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;

@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rand::{Rng, RngCore};
+use rand::{RngExt, Rng};
 
 /// What a disk writes in one piece.
 pub(super) const SECTOR_BYTES: usize = 512;
@@ -164,7 +164,7 @@ impl SimFile {
     }
 
     /// Loses all (`None`) or a random part of what was not synced.
-    pub(super) fn crash(&mut self, mut rng: Option<&mut dyn RngCore>) {
+    pub(super) fn crash(&mut self, mut rng: Option<&mut dyn Rng>) {
         let kept = match &mut rng {
             None => Kept::Nothing,
             Some(rng) => match rng.random_range(0..4) {
@@ -182,7 +182,7 @@ impl SimFile {
         self.longest_len = len;
     }
 
-    fn crash_len(&self, kept: Kept, rng: &mut Option<&mut dyn RngCore>) -> usize {
+    fn crash_len(&self, kept: Kept, rng: &mut Option<&mut dyn Rng>) -> usize {
         let Some(rng) = rng else {
             return self.durable_len;
         };
@@ -198,7 +198,7 @@ impl SimFile {
         }
     }
 
-    fn crash_sectors(&mut self, kept: Kept, rng: &mut Option<&mut dyn RngCore>) {
+    fn crash_sectors(&mut self, kept: Kept, rng: &mut Option<&mut dyn Rng>) {
         let dirty = std::mem::take(&mut self.dirty);
         self.forgotten.clear();
         let cut = match rng {

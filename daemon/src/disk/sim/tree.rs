@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Component, Path};
 
-use rand::{Rng, RngCore};
+use rand::{RngExt, Rng};
 
 use super::file::SimFile;
 
@@ -349,7 +349,7 @@ impl Tree {
     }
 
     /// Power loss: keeps what was synced and none (`None`) or a random part of the rest.
-    pub(super) fn crash(&mut self, mut rng: Option<&mut dyn RngCore>) {
+    pub(super) fn crash(&mut self, mut rng: Option<&mut dyn Rng>) {
         let keep_all = rng.as_mut().is_some_and(|rng| rng.random_bool(0.25));
         let mut lost: BTreeSet<Name> = BTreeSet::new();
         for op in std::mem::take(&mut self.pending) {

@@ -93,7 +93,7 @@ fn step() -> Step {
 }
 
 fn encoded(message: &impl Serialize) -> Vec<u8> {
-    postcard::to_stdvec(message).unwrap()
+    postcard::to_vec(message).unwrap()
 }
 
 fn decode<M: Message>(message: &impl Serialize) -> Result<M, ErrorCode> {

@@ -75,10 +75,10 @@ fn bytes(hex: &str) -> Vec<u8> {
 #[track_caller]
 fn check<T: Serialize + DeserializeOwned + Debug>(value: &T, hex: &str) {
     let golden = bytes(hex);
-    assert_eq!(postcard::to_stdvec(value).unwrap(), golden);
+    assert_eq!(postcard::to_vec(value).unwrap(), golden);
     let decoded: T = postcard::from_bytes(&golden).unwrap();
     assert_eq!(format!("{decoded:?}"), format!("{value:?}"));
-    assert_eq!(postcard::to_stdvec(&decoded).unwrap(), golden);
+    assert_eq!(postcard::to_vec(&decoded).unwrap(), golden);
 }
 
 #[test]
@@ -153,7 +153,7 @@ fn invalid_votes_and_memberships_are_refused() {
     assert!(postcard::from_bytes::<Wire<Vote>>(&[3, 0, 1]).is_err());
     for voters in [BTreeSet::new(), BTreeSet::from([99])] {
         let fields: FieldsOf<Membership> = (vec![voters], members().to_fields().1);
-        let encoded = postcard::to_stdvec(&fields).unwrap();
+        let encoded = postcard::to_vec(&fields).unwrap();
         assert!(postcard::from_bytes::<Wire<Membership>>(&encoded).is_err());
     }
 }

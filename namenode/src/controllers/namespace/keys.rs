@@ -63,15 +63,16 @@ impl KeyRotation {
 /// A secret must not follow from a seed, except in the simulator, where everything does.
 #[cfg(not(cairn_sim))]
 pub(crate) fn new_secret(_: &mut impl Rng) -> Option<[u8; 32]> {
-    use rand::TryRngCore;
+    use rand::TryRng;
     let mut secret = [0; 32];
-    rand::rngs::OsRng.try_fill_bytes(&mut secret).ok()?;
+    rand::rngs::SysRng.try_fill_bytes(&mut secret).ok()?;
     Some(secret)
 }
 
 /// A secret must not follow from a seed, except in the simulator, where everything does.
 #[cfg(cairn_sim)]
 pub(crate) fn new_secret(rng: &mut impl Rng) -> Option<[u8; 32]> {
+    use rand::RngExt;
     Some(rng.random())
 }
 

@@ -7,7 +7,7 @@ use cairn_protocol::messages::operation::{
     Link, OperationKind, RemoveTree, Rename, Transaction, Unlink,
 };
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::world::{World, create, mkdir, user};
 use crate::namespace::command::{CommandKind, RaiseLevel, ScanLinks, Sweep};

@@ -14,7 +14,7 @@ use cairn_protocol::messages::query::{QueryKind, QueryResult};
 use cairn_protocol::{ErrorCode, level};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::world::{World, create, mkdir, user};
 use crate::namespace::command::{ClientCommand, CommandKind, RaiseLevel};

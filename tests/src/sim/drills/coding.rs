@@ -7,7 +7,7 @@ use std::time::Duration;
 use cairn_client::FileSystem;
 use cairn_protocol::ids::ChunkId;
 use cairn_protocol::messages::storage::{Code, StoragePolicy};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, IteratorRandom};
 use tokio::time::sleep;

@@ -12,7 +12,7 @@ use anyhow::ensure;
 use cairn_client::FileSystem;
 use cairn_namenode::store::{KeyKind, Store, StoreError, StoreOptions, scan_kind};
 use cairn_protocol::ids::NamenodeId;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::insist;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use cairn_namenode::store::Store;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use self::coding::Coding;

@@ -11,7 +11,7 @@ use cairn_namenode::namespace::query;
 use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::common::{Caller, Location};
 use cairn_protocol::messages::query::{QueryKind, Stat};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::insist;

@@ -11,7 +11,7 @@ use cairn_client::{ClusterConfig, FileSystem};
 use cairn_namenode::store::{Read, Store};
 use cairn_protocol::ids::ChunkId;
 use cairn_protocol::level;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use tokio::time::sleep;
 

@@ -10,7 +10,7 @@ use cairn_client::{Error, FileSystem};
 use cairn_fuse_mount::{Errno, MountedFs};
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::operation::RenameMode;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::super::trace::Trace;

@@ -7,7 +7,7 @@ use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::admin::DatanodeAdminState as State;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::checks::{DETECTION, reported_margin};
 use super::disks::RESERVE_BYTES;
@@ -204,7 +204,7 @@ impl Operator<'_> {
         let level = rng.random_range(0..3_usize);
         self.stop(
             self.domains.0[level]
-                .choose_multiple(rng, margin[level] as usize)
+                .sample(rng, margin[level] as usize)
                 .sum(),
         );
         self.read_all().context("check 2")

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use cairn_client::{FileSystem, WriteOptions};
-use rand::Rng;
+use rand::RngExt;
 
 use super::stage::Stage;
 use crate::harness::content;

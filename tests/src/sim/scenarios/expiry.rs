@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use cairn_client::{ErrorCode, FileSystem, RenameMode, WriteOptions};
 use cairn_transfer::expiry;
-use rand::Rng;
+use rand::RngExt;
 use tokio::time::sleep;
 
 use super::stage::Stage;

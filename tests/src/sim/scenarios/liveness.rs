@@ -14,7 +14,7 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use cairn_client::{ClusterReport, FileSystem, Health, WriteOptions};
 use cairn_protocol::net::firewall::{self, Rule};
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::{IndexedRandom, SliceRandom};
 use tokio::time::{Instant, sleep, timeout};
 

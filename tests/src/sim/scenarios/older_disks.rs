@@ -3,7 +3,7 @@
 
 use anyhow::{Result, ensure};
 use cairn_client::WriteOptions;
-use rand::Rng;
+use rand::RngExt;
 
 use super::stage::Stage;
 use crate::harness::content;

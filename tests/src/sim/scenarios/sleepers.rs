@@ -11,7 +11,7 @@ use cairn_fuse_mount::{MountedFs, Outcome};
 use cairn_protocol::ids::{InodeId, SessionId};
 use cairn_protocol::messages::lock::{LockMode, LockSpace};
 use cairn_protocol::messages::operation::RenameMode;
-use rand::Rng;
+use rand::RngExt;
 use tokio::time::{advance, sleep};
 
 use super::removed::os;

@@ -8,7 +8,7 @@ use std::rc::Rc;
 use anyhow::ensure;
 use cairn_client::FileSystem;
 use cairn_protocol::messages::operation::IfExists;
-use rand::Rng;
+use rand::RngExt;
 
 use super::super::cluster::{Cluster, Stop};
 use super::super::options::Options;

@@ -2,7 +2,7 @@
 
 use cairn_client::{Error, FileSystem, LimitChange, WriteOptions};
 use cairn_protocol::ErrorCode;
-use rand::Rng;
+use rand::RngExt;
 
 use super::{Outcome, Worker};
 

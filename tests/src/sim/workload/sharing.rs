@@ -2,7 +2,7 @@
 
 use cairn_client::{FileSystem, Place};
 use cairn_protocol::messages::operation::IfExists;
-use rand::Rng;
+use rand::RngExt;
 
 use super::{Outcome, Worker};
 use crate::sim::model::FileModel;

@@ -1,7 +1,7 @@
 //! Small writes of an open file that are on disk when they are acknowledged, as databases make them.
 
 use cairn_client::FileSystem;
-use rand::Rng;
+use rand::RngExt;
 
 use super::{Outcome, Worker};
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use cairn_client::FileSystem;
 use cairn_protocol::{ErrorCode, level};
-use rand::Rng;
+use rand::RngExt;
 use tokio::time::{Instant, sleep};
 
 use super::{Outcome, Worker};

@@ -8,7 +8,7 @@ use cairn_client::{
 };
 use cairn_tests::harness::{ClusterOptions, content};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::{Copied, full_copy, put, start};
 

@@ -2,7 +2,7 @@ use std::io::{Read, Seek, Write};
 
 use anyhow::{Result, bail};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::{Description, Entry, Index, Manifest, Text, Writer};
 

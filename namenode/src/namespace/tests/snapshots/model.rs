@@ -13,7 +13,7 @@ use cairn_protocol::messages::snapshot::{ChangeSnapshots, ListChangedDirectories
 use cairn_protocol::snapshot::{DIRECTORY_SLOT, in_slot};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::super::links::link;
 use super::super::world::{GRACE_NS, create, mkdir, user};
