@@ -1,6 +1,5 @@
 //! Says, once and on standard error, what is waited for when a cluster does not answer: silence for a minute looks like a crash.
 
-use std::convert::Infallible;
 use std::future::pending;
 use std::time::Duration;
 
@@ -35,7 +34,7 @@ pub(crate) async fn told<T>(text: impl std::fmt::Display, work: impl Future<Outp
     let late = async {
         sleep(SILENCE).await;
         complain(text);
-        pending::<Infallible>().await
+        pending::<!>().await
     };
     tokio::select! {
         biased;
@@ -63,7 +62,7 @@ pub(crate) async fn unless_hopeless<T, E>(
     }
 }
 
-async fn say(fs: &FileSystem, patience: Duration) -> Infallible {
+async fn say(fs: &FileSystem, patience: Duration) -> ! {
     loop {
         sleep(LOOK).await;
         let Some(waiting) = fs.waiting().filter(|waiting| waiting.so_far >= SILENCE) else {
@@ -76,7 +75,7 @@ async fn say(fs: &FileSystem, patience: Duration) -> Infallible {
             complain(format_args!(
                 "no answer yet: {what}; each operation is tried for up to {patience:?} (--timeout)"
             ));
-            return pending().await;
+            pending::<!>().await;
         }
     }
 }

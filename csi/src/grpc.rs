@@ -3,7 +3,6 @@
 //! A call runs to its end even if the caller times out. The caller then repeats it and finds it done.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::fs;
 use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::path::Path;
@@ -107,7 +106,7 @@ impl<S: Send + Sync + 'static> Router<S> {
                 Some(route) => route(request),
                 None => ready(Status::unimplemented(request.uri().path()).into_http()).boxed(),
             };
-            reply.map(Ok::<_, Infallible>)
+            reply.map(Ok::<_, !>)
         });
         tracing::info!(socket = %path.display(), "{name} is listening");
         let path = path.to_owned();

@@ -258,7 +258,7 @@ pub(crate) struct ClientAddress(pub(crate) SocketAddr);
 
 impl Service<Request<Incoming>> for From {
     type Response = axum::response::Response;
-    type Error = std::convert::Infallible;
+    type Error = !;
     type Future =
         futures::future::BoxFuture<'static, Result<axum::response::Response, Self::Error>>;
 

@@ -1,6 +1,5 @@
 //! Limits the harm of a log that cannot be flushed, and reports it to the leader (ADR 56).
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use tokio::time::sleep;
@@ -21,7 +20,7 @@ impl MountedFs {
     }
 
     /// Runs beside a return of all delegations, which waits for the log. Cancel-safe.
-    pub(super) async fn watch_return(&self, session: u64) -> Infallible {
+    pub(super) async fn watch_return(&self, session: u64) -> ! {
         let (log, mut ticks_in_contact) = (&self.write_behind, 0);
         loop {
             sleep(TICK).await;

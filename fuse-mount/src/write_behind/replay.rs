@@ -1,7 +1,6 @@
 //! Completes the journal of a process that has ended. A replay can be interrupted and repeated.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::convert::Infallible;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -117,7 +116,7 @@ pub async fn replay(client: &FileSystem, journal: &Journal) -> anyhow::Result<Re
 }
 
 /// Keeps the dead process's locks and delegations from expiring during a long replay.
-async fn keep_alive(client: &FileSystem, orphan: Option<u64>) -> Infallible {
+async fn keep_alive(client: &FileSystem, orphan: Option<u64>) -> ! {
     let Some(session) = orphan else {
         std::future::pending::<!>().await
     };

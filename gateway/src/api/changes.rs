@@ -207,7 +207,7 @@ fn feed(shared: Arc<ApiState>, who: Option<Who>, permit: Permit, events: Events)
     let stop = shared.tasks().shutdown_token();
     let held = events.map(move |event| {
         let _held = &permit;
-        Ok::<Event, std::convert::Infallible>(event)
+        Ok::<Event, !>(event)
     });
     let until = held.take_until(stop.cancelled_owned());
     let until = until.take_until(until_refused(Arc::clone(&shared), who));

@@ -4,7 +4,6 @@
 //! can be claimed, so a task looks at the file a few times in each grace period.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
@@ -33,7 +32,7 @@ impl Claims {
         let (claims, fs, file) = (self.clone(), fs.clone(), file.clone());
         tasks.request("s3 claim", async move {
             claims.keep(&fs, &file, &ended).await;
-            Ok::<(), Infallible>(())
+            Ok::<(), !>(())
         });
         guard
     }

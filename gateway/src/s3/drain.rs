@@ -1,7 +1,6 @@
 //! The raw body of a request. If the request is answered early, the rest is read and discarded:
 //! many clients read the response only after they have sent everything, and would see a broken pipe.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -76,7 +75,7 @@ impl Drop for Incoming {
         self.shared.tasks().request("s3 drain", async move {
             let drain = async { while let Some(Ok(_)) = rest.next().await {} };
             stop.run_until_cancelled(timeout(DRAIN_MAX, drain)).await;
-            Ok::<(), Infallible>(())
+            Ok::<(), !>(())
         });
     }
 }

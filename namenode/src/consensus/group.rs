@@ -1,7 +1,6 @@
 //! The group of namenodes as the rest of this process sees it: propose, read, watch leadership, change members.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -343,7 +342,7 @@ impl Group {
     }
 
     /// Cancel-safe.
-    async fn send_heartbeats(&self, interval: Duration) -> Infallible {
+    async fn send_heartbeats(&self, interval: Duration) -> ! {
         loop {
             tokio::time::sleep(interval).await;
             let leads = self.leadership.borrow().leader == Some(self.id);

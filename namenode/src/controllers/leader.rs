@@ -1,6 +1,5 @@
 //! Builds the owners of one term's soft state, and lists the loops that run during the term.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use cairn_protocol::rpc::Peers;
@@ -22,7 +21,7 @@ use crate::store::StoreError;
 const UPKEEP_INTERVALS: u32 = 4;
 
 /// A loop that runs until it is dropped, which may happen wherever it waits.
-pub(super) type Loop = for<'a> fn(&'a Leader) -> BoxFuture<'a, Result<Infallible, StoreError>>;
+pub(super) type Loop = for<'a> fn(&'a Leader) -> BoxFuture<'a, Result<!, StoreError>>;
 
 /// Each is a task of its own.
 pub(super) const LOOPS: &[(&str, Loop)] = &[
@@ -112,13 +111,13 @@ impl Leader {
 
     /// One task, so that the census starts only after the last term's examination has stopped
     /// taking changed chunks from apply.
-    async fn examine(&self) -> Result<Infallible, StoreError> {
+    async fn examine(&self) -> Result<!, StoreError> {
         try_join(census::run(&self.chunks), examine::run(&self.chunks))
             .await
             .map(|it| it.0)
     }
 
-    async fn upkeep(&self) -> Result<Infallible, StoreError> {
+    async fn upkeep(&self) -> Result<!, StoreError> {
         let mut rotation = keys::KeyRotation::default();
         loop {
             tokio::time::sleep(self.term.options.interval * UPKEEP_INTERVALS).await;

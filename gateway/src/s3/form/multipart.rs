@@ -2,7 +2,6 @@
 //!
 //! `multer` buffers all the input that it can get, so it is given more only when it cannot go on.
 
-use std::convert::Infallible;
 use std::ops::RangeInclusive;
 use std::pin::pin;
 
@@ -31,7 +30,7 @@ struct Feed {
     body: Body,
     /// Received and not yet handed over.
     surplus: Bytes,
-    parser: mpsc::Sender<Result<Bytes, Infallible>>,
+    parser: mpsc::Sender<Result<Bytes, !>>,
     /// How many more bytes the parser may get.
     allowance: usize,
 }

@@ -4,7 +4,6 @@
 //! under the old rules. The raise is then an ordinary entry, which a later leader repeats if
 //! necessary.
 
-use std::convert::Infallible;
 use std::sync::{MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -57,7 +56,7 @@ impl Group {
     }
 
     /// Raises the level whenever this member leads a cluster below the floor. Cancel-safe.
-    pub(super) async fn keep_floor(&self) -> Infallible {
+    pub(super) async fn keep_floor(&self) -> ! {
         let mut leadership = self.leadership();
         loop {
             let waited = leadership.wait_for(|it| it.is_established && !it.ready);

@@ -5,7 +5,6 @@
 //! majority, and it completes a change that an earlier leader began.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -189,7 +188,7 @@ impl Group {
     }
 
     /// A change of several voters takes two log entries. Appends the second one if its proposer is gone. Cancel-safe.
-    pub(super) async fn complete_changes(&self) -> Infallible {
+    pub(super) async fn complete_changes(&self) -> ! {
         loop {
             tokio::time::sleep(COMPLETION_INTERVAL).await;
             let _turn = self.changing.lock().await;

@@ -1,6 +1,5 @@
 //! Sends a snapshot, several files at a time, and skips the files that the receiver has.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -94,7 +93,7 @@ impl Sender<'_> {
         }
     }
 
-    async fn keep_hold(&self) -> Infallible {
+    async fn keep_hold(&self) -> ! {
         loop {
             renew_hold(self.link, self.snapshot);
             tokio::time::sleep(RENEW_INTERVAL).await;

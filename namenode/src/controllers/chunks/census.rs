@@ -5,7 +5,6 @@
 //! reports. It runs again only when the targets may have changed.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 
 use cairn_daemon::blocking;
 use cairn_protocol::digest::sealed_replica;
@@ -28,7 +27,7 @@ const STEP_CHUNKS: usize = 32_768;
 /// The digests per datanode. One replica that differs costs a report of its whole range.
 const RANGE_COUNT: u64 = 256;
 
-pub(crate) async fn run(chunks: &Chunks) -> Result<Infallible, StoreError> {
+pub(crate) async fn run(chunks: &Chunks) -> Result<!, StoreError> {
     let term = &chunks.term;
     let mut is_first = true;
     loop {

@@ -4,7 +4,6 @@
 //! before it reads again, so it never counts a replica that it has removed.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::time::Duration;
 
 use cairn_daemon::blocking;
@@ -147,7 +146,7 @@ impl Records {
     }
 }
 
-pub(crate) async fn run(chunks: &Chunks) -> Result<Infallible, StoreError> {
+pub(crate) async fn run(chunks: &Chunks) -> Result<!, StoreError> {
     loop {
         if step(chunks).await? {
             tokio::task::yield_now().await;

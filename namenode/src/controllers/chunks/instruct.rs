@@ -1,6 +1,5 @@
 //! Sends the instructions in the outbox, and acts on the replies.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use cairn_protocol::messages::datanode::{InstructResult, Instruction, InstructionKind};
@@ -18,7 +17,7 @@ use crate::controllers::datanodes::outbox::{Batch, Lane};
 use crate::controllers::datanodes::registry::Registry;
 use crate::store::{CHUNKS, StoreError};
 
-pub(crate) async fn run(chunks: &Chunks) -> Result<Infallible, StoreError> {
+pub(crate) async fn run(chunks: &Chunks) -> Result<!, StoreError> {
     let mut in_flight = FuturesUnordered::new();
     loop {
         let batches = chunks

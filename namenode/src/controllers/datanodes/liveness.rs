@@ -1,7 +1,6 @@
 //! Keeps the registry in step with the datanodes' records and timeouts, and ends decommissions.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::time::Duration;
 
 use cairn_protocol::ids::DatanodeId;
@@ -15,7 +14,7 @@ use crate::namespace::command::{CommandKind, SetDatanodeState};
 use crate::store::{DATANODES, Read, StoreError};
 
 /// Declares silent datanodes dead.
-pub(crate) async fn run(datanodes: &Datanodes) -> Result<Infallible, StoreError> {
+pub(crate) async fn run(datanodes: &Datanodes) -> Result<!, StoreError> {
     let options = &datanodes.term.options;
     let mut pulse = Pulse::new(Instant::now(), options.interval, options.stall);
     loop {

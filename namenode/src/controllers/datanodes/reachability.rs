@@ -5,7 +5,6 @@
 //! An idle cluster has no complaints, so a patrol also suspects every datanode in turn.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::time::Duration;
 
 use cairn_protocol::ids::DatanodeId;
@@ -119,7 +118,7 @@ impl Datanodes {
 
 /// Suspects the next few datanodes at each step. While probes fail and no datanode is clearly at
 /// fault, the fault may be a general one, so it takes as many as can be checked at once.
-pub(crate) async fn patrol(datanodes: &Datanodes) -> Result<Infallible, StoreError> {
+pub(crate) async fn patrol(datanodes: &Datanodes) -> Result<!, StoreError> {
     let mut last = DatanodeId(0);
     loop {
         sleep(PATROL_PAUSE).await;
@@ -142,7 +141,7 @@ pub(crate) async fn patrol(datanodes: &Datanodes) -> Result<Infallible, StoreErr
 }
 
 /// Checks the suspects, and excludes those that are at fault.
-pub(crate) async fn run(datanodes: &Datanodes) -> Result<Infallible, StoreError> {
+pub(crate) async fn run(datanodes: &Datanodes) -> Result<!, StoreError> {
     let mut checks = FuturesUnordered::new();
     loop {
         let due = lock(&datanodes.suspects).take_due(Instant::now(), CHECKS_MAX - checks.len());

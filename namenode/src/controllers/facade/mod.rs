@@ -5,7 +5,6 @@ mod liveness;
 mod requests;
 mod space;
 
-use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -75,7 +74,7 @@ impl Controllers {
         }
     }
 
-    async fn run_in_each_term(self: Arc<Self>, work: Loop) -> Result<Infallible, StoreError> {
+    async fn run_in_each_term(self: Arc<Self>, work: Loop) -> Result<!, StoreError> {
         let mut leadership = self.group.leadership();
         loop {
             match self.leader() {
@@ -96,7 +95,7 @@ impl Controllers {
 
     /// Ends a term as soon as the leadership does. On every namenode it also shows the last stamp to
     /// the cluster's clock, and a leader warns once if that is ahead.
-    async fn watch(self: Arc<Self>) -> Result<Infallible, StoreError> {
+    async fn watch(self: Arc<Self>) -> Result<!, StoreError> {
         let (mut leadership, mut was_ahead) = (self.group.leadership(), false);
         loop {
             let ahead = self.time_ahead(&self.store().snapshot().cluster_record()?);
@@ -162,7 +161,7 @@ impl Controllers {
 /// Drops `work` wherever it waits. Proposals in flight continue, and everything else here is soft.
 async fn until_stopped(
     stop: CancellationToken,
-    work: impl Future<Output = Result<Infallible, StoreError>>,
+    work: impl Future<Output = Result<!, StoreError>>,
 ) -> Result<(), StoreError> {
     tokio::select! {
         biased;

@@ -4,7 +4,6 @@
 //! queue, one at a time in the whole cluster, and none while space is short.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 
 use cairn_daemon::blocking;
 use cairn_protocol::ids::{ChunkId, InodeId};
@@ -67,7 +66,7 @@ impl Jobs {
     }
 }
 
-pub(crate) async fn run(jobs: &Jobs) -> Result<Infallible, StoreError> {
+pub(crate) async fn run(jobs: &Jobs) -> Result<!, StoreError> {
     let term = &jobs.chunks.term;
     loop {
         let next = {

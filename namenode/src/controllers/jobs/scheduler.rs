@@ -2,7 +2,6 @@
 //!
 //! Planning and jobs share one task, so no job ends between a planner's read and its decision.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -102,7 +101,7 @@ struct Scheduler {
     loans: convert::Loans,
 }
 
-pub(crate) async fn run(jobs: &Jobs) -> Result<Infallible, StoreError> {
+pub(crate) async fn run(jobs: &Jobs) -> Result<!, StoreError> {
     let (mut scheduler, mut running) = (Scheduler::default(), FuturesUnordered::new());
     loop {
         let start = Instant::now();

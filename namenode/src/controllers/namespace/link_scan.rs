@@ -1,13 +1,12 @@
 //! Proposes the steps of the scan that fills the table `link` after an upgrade to level 6.
 
-use std::convert::Infallible;
 
 use crate::controllers::term::Term;
 use crate::namespace::LINK_SCAN_STEP_MAX;
 use crate::namespace::command::{CommandKind, ScanLinks};
 use crate::store::{Read, StoreError};
 
-pub(crate) async fn run(term: &Term) -> Result<Infallible, StoreError> {
+pub(crate) async fn run(term: &Term) -> Result<!, StoreError> {
     loop {
         if !step(term).await? {
             tokio::time::sleep(term.options.interval).await;

@@ -2,7 +2,6 @@
 //! live bytes whose grace is over, bytes that were counted as live in doubt, and replicas that no file asks for any more. The replicas of a chunk are deleted after it is gone from the
 //! committed state.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use cairn_daemon::blocking;
@@ -45,7 +44,7 @@ struct Walks {
 }
 
 /// Reclaims while the term lasts.
-pub(crate) async fn run(chunks: &Chunks) -> Result<Infallible, StoreError> {
+pub(crate) async fn run(chunks: &Chunks) -> Result<!, StoreError> {
     let mut walks = Walks::default();
     loop {
         if !step(chunks, &mut walks).await? {

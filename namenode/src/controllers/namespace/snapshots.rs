@@ -1,7 +1,6 @@
 //! The leader's background work for snapshots: pruning the history, and taking the snapshots that schedules ask for.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 
 use cairn_daemon::blocking;
 use cairn_protocol::ids::InodeId;
@@ -31,7 +30,7 @@ pub(crate) fn refused(chores: &Housekeeping) -> (u64, String) {
 }
 
 /// Prunes while the term lasts.
-pub(crate) async fn prune(chores: &Housekeeping) -> Result<Infallible, StoreError> {
+pub(crate) async fn prune(chores: &Housekeeping) -> Result<!, StoreError> {
     loop {
         if !prune_step(chores).await? {
             sleep(chores.term.options.interval).await;
@@ -62,7 +61,7 @@ async fn prune_step(chores: &Housekeeping) -> Result<bool, StoreError> {
 }
 
 /// Takes scheduled snapshots while the term lasts.
-pub(crate) async fn schedule(chores: &Housekeeping) -> Result<Infallible, StoreError> {
+pub(crate) async fn schedule(chores: &Housekeeping) -> Result<!, StoreError> {
     loop {
         schedule_step(chores).await?;
         sleep(chores.term.options.interval).await;

@@ -1,7 +1,6 @@
 //! Syncs the tails of files, regularly and on demand, and shortens the files that have lost theirs (ADR 53).
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::time::Duration;
 
 use cairn_daemon::blocking;
@@ -28,7 +27,7 @@ const SNAPSHOT_DELAY_MAX: Duration = Duration::from_secs(30 * 60);
 
 /// Syncs all tails at the start of the term and then once per `datanode_sync_interval`, so that old
 /// data is never taken for a tail.
-pub(crate) async fn settle(chores: &Housekeeping) -> Result<Infallible, StoreError> {
+pub(crate) async fn settle(chores: &Housekeeping) -> Result<!, StoreError> {
     loop {
         let began = Instant::now();
         let files = stream::iter(chores.files_with_tails().await?);
@@ -50,7 +49,7 @@ pub(crate) async fn settle(chores: &Housekeeping) -> Result<Infallible, StoreErr
 }
 
 /// Shortens files as soon as their chunks are declared lost. [`settle`] retries after a failure.
-pub(crate) async fn shorten(chores: &Housekeeping) -> Result<Infallible, StoreError> {
+pub(crate) async fn shorten(chores: &Housekeeping) -> Result<!, StoreError> {
     loop {
         chores.chunks.losses.notified().await;
         let files = stream::iter(chores.files_with_tails().await?);

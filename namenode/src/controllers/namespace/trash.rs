@@ -6,7 +6,6 @@
 //! files stay if no purge can make a write possible (ADR 57).
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::time::Duration;
 
 use cairn_protocol::ids::{DatanodeId, InodeId};
@@ -153,7 +152,7 @@ fn garbage_bytes(cluster: &ClusterRecord) -> u64 {
 }
 
 /// Runs while the term lasts.
-pub(crate) async fn run(chores: &Housekeeping, jobs: &Jobs) -> Result<Infallible, StoreError> {
+pub(crate) async fn run(chores: &Housekeeping, jobs: &Jobs) -> Result<!, StoreError> {
     loop {
         let mut has_more = false;
         if !chores.chunks.datanodes.is_halted()? {

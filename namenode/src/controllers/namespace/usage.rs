@@ -1,6 +1,5 @@
 //! Settles the pending changes of directory totals, and counts existing files after an upgrade.
 
-use std::convert::Infallible;
 
 use cairn_daemon::blocking;
 use cairn_protocol::rpc::RpcError;
@@ -14,7 +13,7 @@ const SETTLE_STEP: usize = 256;
 /// Records of one `ScanUsage`.
 const SCAN_STEP: u32 = 1024;
 
-pub(crate) async fn run(term: &Term) -> Result<Infallible, StoreError> {
+pub(crate) async fn run(term: &Term) -> Result<!, StoreError> {
     loop {
         let result = step(term).await;
         let result =

@@ -6,7 +6,6 @@
 //! (`namespace/delegation.rs`), and the session when somebody wants a lock that it holds, or much later.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -240,7 +239,7 @@ fn courtesy(reader: &impl Read, id: SessionId) -> Result<Option<Duration>, Store
 }
 
 /// Ends sessions that are not heard of while the term lasts.
-pub(crate) async fn run(sessions: &Sessions) -> Result<Infallible, StoreError> {
+pub(crate) async fn run(sessions: &Sessions) -> Result<!, StoreError> {
     let options = &sessions.term.options;
     let mut pulse = Pulse::new(Instant::now(), options.interval, options.stall);
     loop {

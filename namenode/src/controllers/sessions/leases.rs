@@ -4,7 +4,6 @@
 //! term. Safety does not depend on it, because apply fences a writer whose lease has ended.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::time::Duration;
 
 use cairn_protocol::ids::InodeId;
@@ -54,7 +53,7 @@ impl LeaseHolders {
 }
 
 /// Ends the leases of silent holders while the term lasts.
-pub(crate) async fn run(sessions: &Sessions) -> Result<Infallible, StoreError> {
+pub(crate) async fn run(sessions: &Sessions) -> Result<!, StoreError> {
     loop {
         let before = Instant::now();
         sleep(INTERVAL).await;

@@ -6,7 +6,6 @@
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -391,7 +390,7 @@ pub(crate) async fn run(
     group: Group,
     waits: Arc<LockWaits>,
     interval: Duration,
-) -> Result<Infallible, StoreError> {
+) -> Result<!, StoreError> {
     let state = group.state();
     let mut leadership = group.leadership();
     loop {

@@ -34,7 +34,7 @@ impl Watcher for Changes {
         let one_less = |left: u64| left.checked_sub(1);
         let counted = self
             .0
-            .fetch_update(Ordering::SeqCst, Ordering::SeqCst, one_less);
+            .try_update(Ordering::SeqCst, Ordering::SeqCst, one_less);
         counted
             .map(|_| ())
             .map_err(|_| io::Error::other("the process has ended"))

@@ -1,7 +1,6 @@
 //! The soft state that the walk and the scheduler share.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::convert::Infallible;
 use std::sync::Mutex;
 use std::time::Duration;
 
@@ -77,7 +76,7 @@ pub(in crate::controllers::jobs) struct Merge {
     /// The batch is dropped if it has not started by then, because its claims hold up compaction.
     pub deadline: Instant,
     /// The defragmenter waits until this is dropped.
-    pub _ended: oneshot::Sender<Infallible>,
+    pub _ended: oneshot::Sender<!>,
 }
 
 impl Batch {

@@ -4,7 +4,6 @@
 //! the jobs, surveys each wanted chunk afresh, and gathers its pieces into batches.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -56,7 +55,7 @@ struct Walk<'a> {
     drafts: BTreeMap<Target, Batch>,
 }
 
-pub(crate) async fn run(jobs: &Jobs) -> Result<Infallible, StoreError> {
+pub(crate) async fn run(jobs: &Jobs) -> Result<!, StoreError> {
     let mut walk = Walk {
         jobs,
         cluster: ClusterRecord::default(),
