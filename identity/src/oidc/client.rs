@@ -135,7 +135,8 @@ impl IssuerClient {
     pub fn new(issuer: &str, client_id: &str, ca: &[u8]) -> Result<Self> {
         let url = secure_url(issuer)?;
         // This fails only if a provider is installed already.
-        let _ = cairn_protocol::net::crypto_provider().install_default();
+        #[expect(deprecated, reason = "the cluster's own TLS uses ring too")]
+        let _ = rustls::crypto::ring::default_provider().install_default();
         let mut builder = Client::builder()
             .timeout(TIMEOUT)
             .connect_timeout(TIMEOUT / 3)
