@@ -3,6 +3,7 @@
 use s3s::{S3, S3Request, S3Response, S3Result, dto};
 
 use super::call::Call;
+use super::controls::mask_error;
 use super::settings::{absent, empty, no_object_lock, owner_pays};
 use super::sharing::{cors, policy};
 use super::{
@@ -23,7 +24,7 @@ macro_rules! operations {
             $(async fn $name(&self, request: S3Request<dto::$input>) -> S3Result<S3Response<dto::$output>> {
                 let (call, input) = Call::of(request, stringify!($name), $parameters)?;
                 let is_encrypted = encryption::check(&call, stringify!($name)).await?;
-                let mut response = $module::$name(&call, input).await?;
+                let mut response = $module::$name(&call, input).await.map_err(mask_error)?;
                 if is_encrypted {
                     encryption::add_header(&mut response.headers);
                 }

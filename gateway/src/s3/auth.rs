@@ -18,6 +18,7 @@ use tokio::time::Instant;
 
 use super::call::{Call, Verified, bucket_path};
 use super::claims::Claims;
+use super::controls::mask_error;
 use super::error::translate;
 use super::sharing::anonymous;
 use crate::request::{Shared, TokenFacts, Who};
@@ -181,11 +182,11 @@ impl S3Access for Authenticator {
             None => Some(anonymous::authorize(shared, &operation, &target, &query).await?),
         };
         if let Some(error) = exchange.with(|facts| facts.body_error.take()) {
-            return Err(error);
+            return Err(mask_error(error));
         }
         if creates {
             let prepared = who.prepare_to_create(shared, path.as_bytes()).await;
-            prepared.map_err(translate)?;
+            prepared.map_err(translate).map_err(mask_error)?;
         }
         let caller = Caller {
             umask: UMASK,

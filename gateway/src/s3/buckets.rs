@@ -13,6 +13,7 @@ use s3s::path::check_bucket_name;
 use s3s::{S3Response, S3Result, s3_error};
 
 use super::call::Call;
+use super::controls::mask;
 use super::error::translate;
 use super::list::owner;
 use super::record::timestamp;
@@ -162,7 +163,7 @@ pub(super) async fn list_buckets(
         buckets: Some(buckets),
         continuation_token,
         owner: Some(owner(call.caller.uid)),
-        prefix: input.prefix,
+        prefix: input.prefix.map(mask),
     }))
 }
 
@@ -170,10 +171,11 @@ pub(super) async fn create_bucket(
     call: &Call,
     input: CreateBucketInput,
 ) -> S3Result<S3Response<CreateBucketOutput>> {
-    if input
-        .create_bucket_configuration
-        .is_some_and(|it| it.bucket.is_some() || it.location.is_some())
-    {
+    let configuration = input.create_bucket_configuration.unwrap_or_default();
+    if configuration.tags.is_some_and(|tags| !tags.is_empty()) {
+        return Err(s3_error!(NotImplemented, "a bucket cannot have tags"));
+    }
+    if configuration.bucket.is_some() || configuration.location.is_some() {
         return Err(s3_error!(
             NotImplemented,
             "directory buckets are not supported"

@@ -14,6 +14,7 @@ use s3s::{S3Response, S3Result, s3_error};
 
 use super::call::Call;
 use super::checksum::{Checksum, checksum_type, fields};
+use super::controls::mask;
 use super::error::{changed, translate, translate_racing};
 use super::list::url_encode;
 use super::metadata::{HEADERS, PART_CHECKSUMS, PARTS, TAGS, xattr};
@@ -56,7 +57,7 @@ pub(super) async fn complete_multipart_upload(
             url_encode(&input.key)
         )),
         bucket: Some(input.bucket),
-        key: Some(input.key),
+        key: Some(mask(input.key)),
         e_tag: Some(record.etag()),
         ..CompleteMultipartUploadOutput::default()
     };

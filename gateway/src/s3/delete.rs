@@ -10,6 +10,7 @@ use s3s::{S3Response, S3Result, s3_error};
 use super::buckets;
 use super::call::{Call, check_version};
 use super::conditions::{EntityTags, WriteConditions};
+use super::controls::mask;
 use super::error::translate;
 
 const KEYS_MAX: usize = 1000;
@@ -70,15 +71,15 @@ pub(super) async fn delete_objects(
         match result {
             Ok(()) if input.delete.quiet == Some(true) => {}
             Ok(()) => deleted.push(DeletedObject {
-                key: Some(key),
-                version_id,
+                key: Some(mask(key)),
+                version_id: version_id.map(mask),
                 ..DeletedObject::default()
             }),
             Err(error) => errors.push(dto::Error {
                 code: Some(error.code().as_str().to_owned()),
-                key: Some(key),
-                message: error.message().map(str::to_owned),
-                version_id,
+                key: Some(mask(key)),
+                message: error.message().map(mask),
+                version_id: version_id.map(mask),
             }),
         }
     }

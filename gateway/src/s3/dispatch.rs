@@ -5,6 +5,7 @@ use std::sync::Arc;
 use axum::http::request::Parts;
 use axum::http::{Method, StatusCode, header};
 use s3s::auth::SimpleAuth;
+use s3s::config::{S3Config, StaticConfigProvider};
 use s3s::service::{S3Service, S3ServiceBuilder};
 use s3s::{HttpResponse, S3Result, s3_error};
 
@@ -32,6 +33,12 @@ impl Dispatcher {
     pub(super) fn new(shared: Arc<Shared>, secret: Option<Secret>) -> Self {
         let authenticator = Authenticator::new(Arc::clone(&shared), secret);
         let mut builder = S3ServiceBuilder::new(Api);
+        let mut config = S3Config::default();
+        // The parameter `x-id` must not select another operation than the rest of the request does.
+        config.operation_id_routing = false;
+        // `s3s` sees no content, so it cannot know the length.
+        config.normalize_content_length = false;
+        builder.set_config(Arc::new(StaticConfigProvider::new(Arc::new(config))));
         // `s3s` sees no signature, but it runs the access check only if it has a store of keys.
         builder.set_auth(SimpleAuth::new());
         builder.set_access(authenticator.clone());

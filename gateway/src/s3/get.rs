@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use axum::http::{HeaderMap, StatusCode};
+use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use cairn_client::{Attributes, InodeKind};
 use s3s::dto::{
     GetObjectInput, GetObjectOutput, HeadObjectInput, HeadObjectOutput, TimestampFormat,
@@ -84,6 +84,12 @@ impl Selection {
             .or_insert_with(|| "binary/octet-stream".to_owned());
         for name in STANDARD {
             if let Some(value) = call.query.get(&format!("response-{name}")) {
+                if HeaderValue::from_bytes(value.as_bytes()).is_err() {
+                    return Err(s3_error!(
+                        InvalidRequest,
+                        "response-{name} is not a valid header"
+                    ));
+                }
                 pairs.insert(name.to_owned(), value.to_owned());
             }
         }

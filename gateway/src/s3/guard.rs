@@ -10,7 +10,7 @@ use crate::request::headers::{self, Honoured};
 
 /// Headers, by the start of their names, that ask for what is not served; and the values that ask
 /// for nothing. The first rule that fits applies.
-const UNSUPPORTED: [(&str, &[&str]); 15] = [
+const UNSUPPORTED: [(&str, &[&str]); 16] = [
     (
         "x-amz-acl",
         &["private", "bucket-owner-full-control", "bucket-owner-read"],
@@ -30,6 +30,7 @@ const UNSUPPORTED: [(&str, &[&str]); 15] = [
             "ObjectWriter",
         ],
     ),
+    ("x-amz-rename-source", &[]),
     (
         "x-amz-server-side-encryption-bucket-key-enabled",
         &["false"],
@@ -137,7 +138,7 @@ pub(super) fn check_headers(method: &Method, headers: &HeaderMap, operation: &st
     headers::check(method, headers, honoured).map_err(|cause| s3_error!(NotImplemented, "{cause}"))
 }
 
-/// `s3s` takes a request with an unknown subresource for one without, so `PUT ?annotation` would
+/// `s3s` takes a request with an unknown subresource for one without, so such a PUT would
 /// replace the object. Names that start with `x-` belong to signatures, or are the client's own.
 pub(super) fn check_parameters(query: &Query, known: &str) -> S3Result<()> {
     for (name, _) in &query.0 {
@@ -186,7 +187,7 @@ pub(super) fn add_header(headers: &mut HeaderMap, name: &str, value: &str) -> S3
         )
     };
     let header = HeaderName::try_from(name).map_err(|_| invalid())?;
-    let value = HeaderValue::try_from(value).map_err(|_| invalid())?;
+    let value = HeaderValue::from_bytes(value.as_bytes()).map_err(|_| invalid())?;
     let entry = headers.try_entry(header).map_err(|_| invalid())?;
     entry.or_try_insert(value).map_err(|_| invalid())?;
     Ok(())

@@ -11,6 +11,7 @@ use s3s::{S3Response, S3Result, dto, s3_error};
 
 use super::buckets;
 use super::call::Call;
+use super::controls::mask;
 use super::error::translate;
 use super::settings::{absent, empty};
 use super::xml::malformed;
@@ -117,12 +118,12 @@ fn show(rule: ExpiryRule) -> dto::LifecycleRule {
         })
     };
     let (prefix, filter) = match rule.prefix_form() {
-        PrefixForm::WithoutFilter => (Some(rule.prefix), None),
+        PrefixForm::WithoutFilter => (Some(mask(rule.prefix)), None),
         PrefixForm::EmptyFilter if rule.prefix.is_empty() => (None, filter(None)),
-        _ => (None, filter(Some(rule.prefix))),
+        _ => (None, filter(Some(mask(rule.prefix)))),
     };
     dto::LifecycleRule {
-        id: Some(rule.id).filter(|it| !it.is_empty()),
+        id: Some(mask(rule.id)).filter(|it| !it.is_empty()),
         status: dto::ExpirationStatus::from_static(status),
         filter,
         expiration: (rule.after_ms > 0).then(|| dto::LifecycleExpiration {

@@ -14,6 +14,7 @@ use s3s::dto::{
 use s3s::{S3Response, S3Result, s3_error};
 
 use super::call::{Call, NULL_VERSION, check_version};
+use super::controls::mask;
 use super::error::translate;
 use super::get;
 use super::record::{Record, timestamp};
@@ -72,7 +73,7 @@ impl<'a> Scope<'a> {
     pub(super) fn show(&self, key: &str) -> String {
         match self.is_encoded {
             true => url_encode(key),
-            false => key.to_owned(),
+            false => mask(key),
         }
     }
 

@@ -102,7 +102,10 @@ pub(super) fn of_object(object: &Object) -> Pairs {
 pub(super) fn to_headers(pairs: Pairs) -> HeaderMap {
     let mut headers = HeaderMap::new();
     for (name, value) in pairs {
-        if let (Ok(name), Ok(value)) = (HeaderName::try_from(name), HeaderValue::try_from(value)) {
+        if let (Ok(name), Ok(value)) = (
+            HeaderName::try_from(name),
+            HeaderValue::try_from(value.into_bytes()),
+        ) {
             headers.insert(name, value);
         }
     }

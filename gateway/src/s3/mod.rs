@@ -31,6 +31,7 @@ mod checksum;
 mod claims;
 mod complete;
 mod conditions;
+mod controls;
 mod copy;
 mod date;
 mod delete;

@@ -13,6 +13,7 @@ use s3s::{S3Error, S3ErrorCode, S3Response, S3Result, s3_error};
 use super::call::{Call, Object};
 use super::checksum::fields;
 use super::conditions::WriteConditions;
+use super::controls::mask;
 use super::error::translate;
 use super::list::{owner, reserve_page};
 use super::metadata::PARTS;
@@ -160,7 +161,7 @@ pub(super) async fn list_parts(
     let parts: Vec<_> = found.into_iter().take(size).map(describe).collect();
     Ok(S3Response::new(ListPartsOutput {
         bucket: Some(input.bucket),
-        key: Some(input.key),
+        key: Some(mask(input.key)),
         upload_id: Some(input.upload_id),
         checksum_algorithm: upload.algorithm().map(Into::into),
         checksum_type: upload.checksum_type(),

@@ -5,6 +5,7 @@ use cairn_protocol::messages::object::KEY_BYTES_MAX;
 use quick_xml::escape::partial_escape;
 use s3s::HttpResponse;
 
+use super::controls::{needs_references, write_references};
 use super::front::Facts;
 use super::target::Target;
 
@@ -48,8 +49,11 @@ pub(super) fn finish(response: &mut HttpResponse, facts: &mut Facts, resource: &
             .replace("<ETag>\"", "<ETag>")
             .replace("\"</ETag>", "</ETag>")
             .into();
-    } else if xml.iter().any(is_control) && facts.operation.as_deref() != Some("GetBucketPolicy") {
-        xml = escape_controls(&xml).into();
+    } else if facts.operation.as_deref() != Some("GetBucketPolicy")
+        && let Ok(text) = str::from_utf8(&xml)
+        && needs_references(text)
+    {
+        xml = write_references(text).into();
     }
     let share = std::mem::take(&mut facts.share).shrink(xml.len());
     *response.body_mut() = share.attach(xml).into();
@@ -89,20 +93,4 @@ fn complete_error(brief: &str, code: &str, target: &Target, resource: &str, id: 
     // XML 1.0 has no way to write these, and a client that cannot parse an error loses its code.
     let is_unwritable = |char| char < ' ' || matches!(char, '\u{fffe}' | '\u{ffff}');
     xml.replace(is_unwritable, "\u{fffd}") + "</Error>"
-}
-
-/// An XML parser drops, changes or rejects these bytes unless they are written as references.
-fn is_control(byte: &u8) -> bool {
-    *byte < b' ' && !matches!(byte, b'\n' | b'\t')
-}
-
-fn escape_controls(xml: &[u8]) -> Vec<u8> {
-    let mut escaped = Vec::with_capacity(xml.len());
-    for byte in xml {
-        match is_control(byte) {
-            true => escaped.extend(format!("&#{byte};").bytes()),
-            false => escaped.push(*byte),
-        }
-    }
-    escaped
 }

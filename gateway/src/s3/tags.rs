@@ -8,6 +8,7 @@ use s3s::dto::{
 use s3s::{S3Response, S3Result, s3_error};
 
 use super::call::Call;
+use super::controls::mask;
 use super::error::translate_racing;
 use super::guard::Query;
 use super::metadata::{self, Pairs, TAGS};
@@ -54,8 +55,8 @@ pub(super) async fn get_object_tagging(
         .await?;
     let tags = metadata::decode(object.xattr(TAGS)).into_iter();
     let tag = |(key, value)| Tag {
-        key: Some(key),
-        value: Some(value),
+        key: Some(mask(key)),
+        value: Some(mask(value)),
     };
     Ok(S3Response::new(GetObjectTaggingOutput {
         tag_set: tags.map(tag).collect(),

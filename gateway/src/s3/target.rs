@@ -24,7 +24,7 @@ const PASSED_HEADERS: [&str; 6] = [
 ];
 
 /// The parts of an object that a PUT sets with XML.
-const SUBRESOURCES: [&str; 4] = ["acl", "legal-hold", "retention", "tagging"];
+const SUBRESOURCES: [&str; 5] = ["acl", "encryption", "legal-hold", "retention", "tagging"];
 
 /// Each is empty if the request names none.
 #[derive(Clone, Default)]
@@ -89,7 +89,7 @@ impl Target {
         let pairs = query
             .0
             .iter()
-            .filter(|(name, _)| !name.starts_with("X-Amz-") && name != "response-expires");
+            .filter(|(name, _)| !name.starts_with("X-Amz-") && !name.starts_with("response-"));
         let pairs: Vec<_> = pairs
             .map(|(name, value)| format!("{}={}", encode(name), encode(value)))
             .collect();

@@ -21,6 +21,7 @@ use s3s::{S3Error, S3Response, S3Result, s3_error};
 
 use super::call::Call;
 use super::checksum::{Algorithm, checksum_type};
+use super::controls::mask;
 use super::error::translate;
 use super::list::{Scope, owner, reserve_page};
 use super::metadata::{self, xattr};
@@ -317,7 +318,7 @@ pub(super) async fn create_multipart_upload(
     let algorithm = Algorithm::named(&plan.algorithm).ok();
     Ok(S3Response::new(CreateMultipartUploadOutput {
         bucket: Some(input.bucket),
-        key: Some(input.key),
+        key: Some(mask(input.key)),
         upload_id: Some(id),
         checksum_algorithm: algorithm.map(Into::into),
         checksum_type: algorithm.map(|_| checksum_type(plan.is_composite)),
@@ -410,7 +411,7 @@ pub(super) async fn list_multipart_uploads(
         encoding_type: input.encoding_type,
         max_uploads: Some(size as i32),
         key_marker: Some(scope.show(&key_marker)),
-        upload_id_marker: Some(id_marker),
+        upload_id_marker: Some(mask(id_marker)),
         is_truncated: Some(next.is_some()),
         next_key_marker: next.as_ref().map(|(key, _)| scope.show(key)),
         next_upload_id_marker: next.map(|(_, id)| id),

@@ -140,7 +140,7 @@ pub(super) fn ascii(text: &str) -> Cow<'_, str> {
 }
 
 fn redirect(location: &str) -> Result<Response, Refusal> {
-    let location = HeaderValue::from_str(location).map_err(|_| {
+    let location = HeaderValue::from_bytes(location.as_bytes()).map_err(|_| {
         let message = "the request's path or parameters have bytes that no header can carry";
         Refusal::new(Exception::IllegalArgument, message)
     })?;

@@ -186,7 +186,7 @@ fn created(call: &Call) -> Response {
     let location = format!("webhdfs://{host}{}", ascii(rest.unwrap_or("/")));
     let mut response = (StatusCode::CREATED, Body::empty()).into_response();
     // A path of bytes that no header can carry: the client knows it anyhow.
-    if let Ok(location) = HeaderValue::from_str(&location) {
+    if let Ok(location) = HeaderValue::from_bytes(location.as_bytes()) {
         response.headers_mut().insert(header::LOCATION, location);
     }
     let kind = HeaderValue::from_static("application/octet-stream");

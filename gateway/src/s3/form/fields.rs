@@ -137,7 +137,7 @@ impl Fields {
                 &format!("<PostResponse>{elements}</PostResponse>"),
             );
         }
-        if let Ok(location) = HeaderValue::try_from(location) {
+        if let Ok(location) = HeaderValue::from_bytes(location.as_bytes()) {
             response.headers_mut().insert(header::LOCATION, location);
         }
     }

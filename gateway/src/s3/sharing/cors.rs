@@ -13,6 +13,7 @@ use super::setting::{self, DOCUMENT_BYTES_MAX, Setting};
 use super::wildcard::matches;
 use crate::request::Shared;
 use crate::s3::call::Call;
+use crate::s3::controls::mask;
 use crate::s3::error::custom;
 use crate::s3::guard::text;
 use crate::s3::metadata::to_headers;
@@ -71,12 +72,13 @@ impl TryFrom<CORSRule> for Rule {
 
 impl From<Rule> for CORSRule {
     fn from(rule: Rule) -> Self {
+        let mask_all = |texts: Vec<String>| texts.into_iter().map(mask).collect();
         Self {
-            id: rule.id,
-            allowed_origins: rule.origins,
-            allowed_methods: rule.methods,
-            allowed_headers: Some(rule.headers),
-            expose_headers: Some(rule.expose),
+            id: rule.id.map(mask),
+            allowed_origins: mask_all(rule.origins),
+            allowed_methods: mask_all(rule.methods),
+            allowed_headers: Some(mask_all(rule.headers)),
+            expose_headers: Some(mask_all(rule.expose)),
             max_age_seconds: rule.max_age,
         }
     }

@@ -51,6 +51,8 @@ scenarios! {
     api::unset_settings_have_their_defaults(SMALL);
     api::an_etag_changes_only_with_the_content(SMALL);
     syntax::every_spelling_of_a_key_names_that_key(SMALL);
+    syntax::control_characters_of_a_key_come_back_as_references(SMALL);
+    syntax::the_parameter_x_id_selects_no_operation(SMALL);
     lifecycle::an_unknown_element_refuses_all_rules(SMALL);
     syntax::headers_follow_rfc_9110(SMALL);
     syntax::refusals_arrive_with_their_cause(SMALL);

@@ -219,6 +219,8 @@ def unsupported_features_are_refused():
         s3.put_bucket_versioning(Bucket=BUCKET, VersioningConfiguration={"Status": "Enabled"})
     assert outcome(s3.put_bucket_acl, Bucket=BUCKET, ACL="public-read") == "NotImplemented"
     assert outcome(s3.create_bucket, Bucket="locked", ObjectLockEnabledForBucket=True) == "NotImplemented"
+    tagged = {"Tags": [{"Key": "team", "Value": "data"}]}
+    assert outcome(s3.create_bucket, Bucket="tagged", CreateBucketConfiguration=tagged) == "NotImplemented"
     assert keys(s3) == []
     put(s3, "k")
     assert outcome(s3.delete_object, Bucket=BUCKET, Key="k", VersionId="7") == "InvalidArgument"
@@ -281,15 +283,24 @@ def an_etag_changes_only_with_the_content():
 
 def unknown_subresources_leave_the_object_alone():
     put(client(), "k", b"old")
-    for query in ["annotation", "encryption", "renameObject", "partNumber=1", "uploadId=1"]:
+    refusals = dict.fromkeys(
+        ["unknown", "annotation&annotationName=a", "partNumber=1", "uploadId=1"], "NotImplemented"
+    )
+    refusals |= {
+        "annotation": "InvalidRequest",
+        "encryption": "MalformedXML",
+        "renameObject": "InvalidRequest",
+    }
+    for query, refusal in refusals.items():
         s3 = client()
 
         def extend(request, query=query, **_):
             request.url += f"?{query}"
 
         s3.meta.events.register("before-sign.s3", extend)
-        assert outcome(put, s3, "k", b"new") == "NotImplemented", query
+        assert outcome(put, s3, "k", b"new") == refusal, (query, outcome(put, s3, "k", b"new"))
         assert outcome(s3.delete_object, Bucket=BUCKET, Key="k") != "ok", query
+    assert outcome(client().rename_object, Bucket=BUCKET, Key="k", RenameSource="j") == "NotImplemented"
     assert get(client(), "k") == b"old"
 
 

@@ -1,6 +1,7 @@
 """The many ways to write one request, and the form of a refusal."""
 
 import datetime
+import re
 from xml.etree import ElementTree
 
 from raw import request, sha256, signed, start
@@ -16,6 +17,32 @@ def respond(*arguments, **headers):
 
 def batch(key):
     return f"<Delete><Object><Key>{key}</Key></Object></Delete>".encode()
+
+
+def control_characters_of_a_key_come_back_as_references():
+    target, shown = f"/{BUCKET}/a%01%0D%EF%BF%BFA", "<Key>a&#1;&#13;\uffffA</Key>".encode()
+    created = request("POST", f"{target}?uploads=")
+    upload = f"{target}?uploadId={re.search(b'<UploadId>(.*)</UploadId>', created)[1].decode()}"
+    etag = respond("PUT", upload.replace("?", "?partNumber=1&"), b"x").headers["etag"]
+    part = f"<Part><PartNumber>1</PartNumber><ETag>{etag}</ETag></Part>"
+    replies = [
+        created,
+        request("GET", f"/{BUCKET}?uploads="),
+        request("GET", upload),
+        request("POST", upload, f"<CompleteMultipartUpload>{part}</CompleteMultipartUpload>".encode()),
+        *(request("GET", f"/{BUCKET}{query}") for query in ["", "?list-type=2", "?versions="]),
+    ]
+    assert request("PUT", f"{target}/below") == "KeyConflict"
+    replies.append(request("POST", DELETE, batch("a&#1;&#13;\uffffA")))
+    for reply in replies:
+        assert shown in reply, reply
+    assert request("GET", target) == "NoSuchKey"
+
+
+def the_parameter_x_id_selects_no_operation():
+    put(client(), "k", b"old")
+    assert request("GET", f"{TARGET}?x-id=GetObjectTagging") == b"old"
+    assert request("GET", f"{TARGET}?x-id=Unknown") == b"old"
 
 
 def every_spelling_of_a_key_names_that_key():
@@ -89,6 +116,9 @@ def headers_follow_rfc_9110():
     disposition = 'attachment;  filename="ü.txt"'
     put(s3, "k", ContentDisposition=disposition)
     assert respond("GET", TARGET).headers["content-disposition"].encode("latin-1").decode() == disposition
+    overridden = respond("GET", f"{TARGET}?response-content-disposition=%C3%A4")
+    assert overridden.headers["content-disposition"].encode("latin-1").decode() == "ä"
+    assert request("GET", f"{TARGET}?response-content-disposition=a%0Ab") == "InvalidRequest"
     headers = signed("PUT", TARGET, x_amz_meta_list="a,b")[2]
     start("PUT", TARGET, headers | {"x-amz-meta-list": "a", "X-Amz-Meta-List": "b"}).getresponse()
     assert head(s3, "k")["Metadata"] == {"list": "a,b"}
