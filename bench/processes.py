@@ -4,6 +4,7 @@ A mount can hang, so the harness never touches one itself: it runs a child that 
 """
 
 import contextlib
+import ctypes
 import os
 import select
 import shlex
@@ -15,6 +16,7 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
 Command = Sequence[str | Path]
+PIDFD_OPEN = 434
 
 
 class Failed(Exception):
@@ -28,7 +30,8 @@ class TimedOut(Failed):
 def ended(process: subprocess.Popen[bytes], timeout: float) -> bool:
     """Waits for the process. `Popen.wait` polls when it has a timeout, which would distort short timings."""
     if process.poll() is None:
-        descriptor = os.pidfd_open(process.pid)
+        # The module `os` lacks this call in a Python that was built for an old C library.
+        descriptor = ctypes.CDLL(None).syscall(PIDFD_OPEN, process.pid, 0)
         select.select([descriptor], [], [], timeout)
         os.close(descriptor)
     return process.poll() is not None

@@ -5,6 +5,7 @@ standard library, because each suite has its own Python environment.
 """
 
 import atexit
+import ctypes
 import os
 import re
 import signal
@@ -15,6 +16,16 @@ from contextlib import contextmanager
 from pathlib import Path
 
 REPOSITORY = Path(__file__).resolve().parents[2]
+
+
+def copy_file_range(source, target, count, source_offset, target_offset):
+    """The module `os` lacks this call in a Python that was built for an old C library."""
+    libc = ctypes.CDLL(None, use_errno=True)
+    start, end = (ctypes.byref(ctypes.c_int64(offset)) for offset in (source_offset, target_offset))
+    copied = libc.copy_file_range(source, start, target, end, ctypes.c_size_t(count), 0)
+    if copied < 0:
+        raise OSError(ctypes.get_errno(), "copy_file_range")
+    return copied
 
 
 def eventually(probe, what="the condition holds", seconds=120):

@@ -3,6 +3,7 @@
 The judge is a second mount, which reads the tree before and after the program's attempts.
 """
 
+import inspect
 import os
 import re
 import signal
@@ -10,7 +11,7 @@ import subprocess
 import unittest
 from contextlib import contextmanager
 
-from cairn_rig import eventually, freeze, run, stop
+from cairn_rig import copy_file_range, eventually, freeze, run, stop
 from network import NetworkRig
 from rig import Program
 
@@ -20,7 +21,7 @@ def ofd(kind): fcntl.fcntl(lock, fcntl.F_OFD_SETLK, struct.pack('hhqqi4x', kind,
 def punch(fd):
     libc, long = ctypes.CDLL(None, use_errno=True), ctypes.c_long
     if libc.fallocate(fd, 3, long(0), long(2)): raise OSError(ctypes.get_errno(), '')
-"""
+""" + inspect.getsource(copy_file_range)
 
 # How each kind of lock is taken, and how it is given up.
 LOCKS = {
@@ -39,7 +40,7 @@ CHANGES = (
     "os.open('old', os.O_WRONLY | os.O_TRUNC)",
     "os.posix_fallocate(data, 0, 99)",
     "punch(data)",
-    "os.copy_file_range(os.open('old', os.O_RDONLY), data, 3)",
+    "copy_file_range(os.open('old', os.O_RDONLY), data, 3, 0, 0)",
     "os.open('new', os.O_CREAT | os.O_WRONLY)",
     "os.mkdir('new')",
     "os.mkfifo('new')",
@@ -219,7 +220,7 @@ class Cases(NetworkRig):
         program.run(f"exec({PRELUDE!r})")
         names = "punched", "cloned", "contested"
         program.run(f"{', '.join(names)} = [os.open(it, os.O_RDWR) for it in {names}]")
-        program.run("punch(punched); os.copy_file_range(contested, cloned, 6, 0, 0)")
+        program.run("punch(punched); copy_file_range(contested, cloned, 6, 0, 0)")
         holder = Script(self, 'flock lock $PYTHON "$LOOP"')
         program.run("os.pwrite(contested, b'older', 0)")
         with self.asleep("d/lock"):

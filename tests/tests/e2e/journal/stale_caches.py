@@ -11,6 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from itertools import product
 
+from cairn_rig import copy_file_range
 from network import NetworkRig
 
 LIBC = ctypes.CDLL(None)
@@ -199,7 +200,7 @@ class Cases(NetworkRig):
             os.ftruncate(short, MIB)
             size = 2000 * stride
             for index in range(35):
-                self.assertEqual(os.copy_file_range(short, long, size, 0, index * size), size)
+                self.assertEqual(copy_file_range(short, long, size, 0, index * size), size)
             extents = self.dfs("stat", f"/{name}").split("Extents:")[1].split()[0]
             self.assertGreater(int(extents), 65536)
             new = os.urandom(35 * size)

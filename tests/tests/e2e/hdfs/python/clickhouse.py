@@ -14,15 +14,17 @@ NUMBERS = range(1_000_000, 1_000_000 + 5 * BLOCK // 16)
 
 
 def configure(block_size):
-    """libhdfs3 reads one file of settings."""
+    """libhdfs3 reads one file of settings, which ClickHouse's own settings name."""
     site = Path(os.environ["HADOOP_CONF_DIR"], "hdfs-site.xml").read_text()
     setting = f"<property><name>dfs.default.blocksize</name><value>{block_size}</value></property>"
     Path("libhdfs3.xml").write_text(site.replace("</configuration>", setting + "</configuration>"))
-    os.environ["LIBHDFS3_CONF"] = os.path.abspath("libhdfs3.xml")
+    hdfs = f"<hdfs><libhdfs3_conf>{os.path.abspath('libhdfs3.xml')}</libhdfs3_conf></hdfs>"
+    Path("clickhouse.xml").write_text(f"<clickhouse>{hdfs}</clickhouse>")
 
 
 def query(text):
-    return chdb.query(text, "CSV").bytes().decode().strip()
+    with chdb.connect(f":memory:?config-file={os.path.abspath('clickhouse.xml')}") as connection:
+        return connection.query(text, "CSV").bytes().decode().strip()
 
 
 def check_numbers(table, numbers):
