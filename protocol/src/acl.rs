@@ -8,6 +8,10 @@
 //! The namenode's apply uses this codec, so what it accepts and writes must never change. It keeps
 //! the order of entries, and does not check that they form a valid list.
 
+mod rules;
+
+pub use rules::{Acl, after_chmod, allows, inherit};
+
 const VERSION: [u8; 4] = 2_u32.to_le_bytes();
 const ENTRY_BYTES: usize = 8;
 const NO_ID: u32 = u32::MAX;

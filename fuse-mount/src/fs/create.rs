@@ -12,7 +12,7 @@ use crate::coherence::attributes::Effect;
 use crate::coherence::key::Key;
 use crate::errno::{Errno, Outcome, to_errno};
 use crate::ledger::Publication;
-use crate::write_behind::{Dirent, LocalCreate, NewInode};
+use crate::write_behind::{Acls, Dirent, LocalCreate, NewInode};
 
 impl MountedFs {
     /// Creates a file, FIFO, socket or device node. The name must not exist.
@@ -53,6 +53,7 @@ impl MountedFs {
             name,
             kind,
             mode: 0,
+            umask: 0,
             rdev: 0,
             target: b"",
             replication: self.client.settings().replication,
@@ -336,7 +337,7 @@ impl MountedFs {
         new: &NewInode<'_>,
     ) -> Outcome<Option<Attributes>> {
         let new = NewInode {
-            mode: new.mode & !who.umask,
+            umask: who.umask,
             ..new.clone()
         };
 
@@ -355,11 +356,16 @@ impl MountedFs {
                 return Ok(None);
             };
             let directory = self.write_behind.attributes(new.parent);
-            // The kernel may have admitted the caller as a member of the directory's group.
-            let group = directory.filter(|it| who.uid != 0 && it.mode & 0o030 == 0o030);
+            // The kernel may have admitted the caller as a member of a group that the directory names.
+            let groups = directory
+                .filter(|it| who.uid != 0 && it.mode & 0o030 == 0o030)
+                .map(|it| {
+                    let acls = self.write_behind.acls(new.parent).unwrap_or_default();
+                    [vec![it.gid], acls.named_groups()].concat()
+                });
             let caller = match self.write_behind.actor() {
                 Some(actor) if actor.is_bound => actor.caller,
-                _ => self.maker(who, group.map(|it| it.gid).into_iter().collect()),
+                _ => self.maker(who, groups.unwrap_or_default()),
             };
             match self.write_behind.make(permit, &caller, &new) {
                 LocalCreate::Done(attributes, receipt) => {
@@ -472,9 +478,11 @@ impl MountedFs {
         let round = if is_same { before.round } else { 0 };
         let tenure = Tenure { session, round };
         if !made.has_acl
-            && !self
-                .write_behind
-                .adopt((tenure, self.journal_index()), &made, Default::default())
+            && !self.write_behind.adopt(
+                (tenure, self.journal_index()),
+                (&made, Acls::default()),
+                Default::default(),
+            )
         {
             self.write_behind.stray(Some(made.inode));
         }

@@ -411,9 +411,7 @@ impl MountedFs {
             .list_page(directory, Vec::new(), FIRST_PAGE, true);
         let (attributes, mut page) =
             tokio::try_join!(self.client.stat_link(directory), first_page)?;
-        if attributes.has_acl {
-            return Ok(Adoption::Refused);
-        }
+        let acls = Box::pin(self.fetch_acls(&attributes)).await?;
         let mut entries = std::mem::take(&mut page.entries);
         while page.more
             && let Some(last) = entries.last()
@@ -464,7 +462,7 @@ impl MountedFs {
         }
         if !self
             .write_behind
-            .adopt((tenure, self.journal_index()), &attributes, names)
+            .adopt((tenure, self.journal_index()), (&attributes, acls), names)
         {
             return Ok(Adoption::Refused);
         }

@@ -7,14 +7,12 @@
 
 use std::future::Future;
 
-use cairn_client::acl::{List, Tag};
 use cairn_client::{AttributeChange, Error, FileSystem};
 use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::Caller;
 
 use super::MountedFs;
-use super::xattr::ACCESS_LIST;
 use crate::caller::Requester;
 use crate::coherence::invalidate::Invalidation;
 use crate::errno::{Outcome, to_errno};
@@ -67,19 +65,8 @@ impl MountedFs {
     /// The groups that a directory's mode and ACL name.
     async fn groups_of(&self, directory: InodeId) -> Result<Vec<u32>, Error> {
         let attributes = self.client.stat_link(directory).await?;
-        let mut groups = vec![attributes.gid];
-        if attributes.has_acl {
-            let list = match self.client.get_xattr(directory, ACCESS_LIST, false).await {
-                Err(error) if error.code() == ErrorCode::NoAttribute => None,
-                found => List::decode(&found?),
-            };
-            for (tag, _) in list.iter().flat_map(List::entries) {
-                if let Tag::NamedGroup(group) = tag {
-                    groups.push(group);
-                }
-            }
-        }
-        Ok(groups)
+        let acls = self.fetch_acls(&attributes).await?;
+        Ok([vec![attributes.gid], acls.named_groups()].concat())
     }
 
     /// Clears the set-ID bits of an open file before a process without `CAP_FSETID` changes its

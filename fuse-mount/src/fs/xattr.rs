@@ -5,11 +5,13 @@
 //! every file and the kernel ignores such labels on this mount. The kernel requests the ACL at
 //! every permission check, so the mount caches which inodes have none.
 
-use cairn_client::AttributeChange;
+use bytes::Bytes;
+use cairn_client::{AttributeChange, Error};
 use cairn_daemon::disk::{CLUSTER_ID_XATTR, MOUNTED_PATH_XATTR};
 use cairn_protocol::ErrorCode;
 use cairn_protocol::acl::{self, Tag};
 use cairn_protocol::ids::InodeId;
+use cairn_protocol::messages::common::Attributes;
 use cairn_protocol::messages::operation::XattrMode;
 
 use super::barrier::Clearance;
@@ -18,6 +20,7 @@ use crate::caller::Requester;
 use crate::coherence::invalidate::Invalidation;
 use crate::errno::{Errno, Outcome, to_errno};
 use crate::ledger::Publication;
+use crate::write_behind::Acls;
 
 const SELINUX_LABEL: &[u8] = b"security.selinux";
 
@@ -31,6 +34,13 @@ pub(super) fn is_acl(name: &[u8]) -> bool {
 }
 
 pub(super) const ACCESS_LIST: &[u8] = b"system.posix_acl_access";
+const DEFAULT_LIST: &[u8] = b"system.posix_acl_default";
+
+/// The ACLs that exist, with their names as attributes.
+fn as_xattrs(acls: Acls) -> impl Iterator<Item = (&'static [u8], Bytes)> {
+    let both = [(ACCESS_LIST, acls.access), (DEFAULT_LIST, acls.default)];
+    both.into_iter().filter(|(_, value)| !value.is_empty())
+}
 
 /// The permission bits that an ACL is equivalent to, if it has entries only for owner, group and
 /// others.
@@ -62,6 +72,12 @@ impl MountedFs {
         } else if name == MOUNTED_PATH_XATTR.as_bytes() {
             return Box::pin(self.root_path()).await;
         }
+        if is_acl(name)
+            && let Some(acls) = self.write_behind.acls(inode)
+        {
+            let found = as_xattrs(acls).find(|(known, _)| *known == name);
+            return found.map(|(_, value)| value.into()).ok_or(Errno::ENODATA);
+        }
         // The cluster computes some attributes, and refuses some names.
         let is_stored = name.len() > b"user.".len() && name.starts_with(b"user.");
         if self.write_behind.is_bare(inode) || (is_stored && self.is_shared_and_bare(inode)) {
@@ -71,14 +87,39 @@ impl MountedFs {
         value.map_err(to_errno)
     }
 
+    /// Reads an inode's ACLs from the cluster.
+    pub(super) async fn fetch_acls(&self, inode: &Attributes) -> Result<Acls, Error> {
+        if !inode.has_acl {
+            return Ok(Acls::default());
+        }
+        let fetch = |name| async move {
+            match self
+                .client
+                .get_xattr(InodeId(inode.inode), name, false)
+                .await
+            {
+                Err(error) if error.code() == ErrorCode::NoAttribute => Ok(Bytes::new()),
+                found => found.map(Bytes::from),
+            }
+        };
+        let (access, default) = tokio::try_join!(fetch(ACCESS_LIST), fetch(DEFAULT_LIST))?;
+        Ok(Acls { access, default })
+    }
+
     /// Returns the names that this user may see, each terminated by a NUL.
     pub async fn list_xattrs(&self, uid: u32, inode: InodeId) -> Outcome<Vec<u8>> {
-        if self.write_behind.is_bare(inode) || self.is_shared_and_bare(inode) {
-            return Ok(Vec::new());
-        }
-        let names = self.client.list_xattrs(inode, false).await;
+        let names = if self.write_behind.is_bare(inode)
+            && let Some(acls) = self.write_behind.acls(inode)
+        {
+            as_xattrs(acls).map(|(name, _)| name.to_vec()).collect()
+        } else if self.is_shared_and_bare(inode) {
+            Vec::new()
+        } else {
+            let names = self.client.list_xattrs(inode, false).await;
+            names.map_err(to_errno)?
+        };
         let mut list = Vec::new();
-        for name in names.map_err(to_errno)? {
+        for name in names {
             // As on a local disk: a program that copies every listed attribute must not fail.
             let is_hidden = uid != 0 && name.starts_with(b"trusted.");
             if is_refused(&name) || is_hidden {
@@ -121,7 +162,9 @@ impl MountedFs {
             .with_caller(self.maker(who, who.visible_groups()));
         let set = fs.set_xattr(inode, name, value, mode, false);
         let set = async { set.await.map_err(to_errno) };
-        self.change_inode(clearance, inode, set).await?;
+        let set = self.change_inode(clearance, inode, set).await;
+        self.return_for_acl(inode, name).await?;
+        set?;
         // Setting the ACL has also changed the mode.
         self.ask(inode.into()).await.map(drop)
     }
@@ -139,7 +182,10 @@ impl MountedFs {
         let permissions = (name == ACCESS_LIST).then(|| plain_permissions(value))??;
         let attributes = self.own_attributes(inode)?;
         let may = who.uid == 0 || who.uid == attributes.uid;
-        let is_plain = may && self.write_behind.is_bare(inode) && attributes.mode & 0o7000 == 0;
+        let is_plain = may
+            && self.write_behind.is_bare(inode)
+            && !attributes.has_acl
+            && attributes.mode & 0o7000 == 0;
         is_plain.then(|| NewAttributes {
             change: AttributeChange {
                 mode: Some(permissions),
@@ -150,12 +196,19 @@ impl MountedFs {
         })
     }
 
-    /// Downgrades an inode before one of its attributes changes. New inodes inherit from their
-    /// directory's ACL, so an ACL change on a delegated directory first returns the delegations.
-    async fn prepare_xattr(&self, inode: InodeId, name: &[u8]) -> Outcome<Clearance> {
+    /// Returns the delegations if the attribute is an ACL of a delegated directory, from which new
+    /// inodes inherit. Call this before a change, and again afterwards, because another request
+    /// may have obtained the directory and its old ACLs in between.
+    async fn return_for_acl(&self, inode: InodeId, name: &[u8]) -> Outcome<()> {
         if is_acl(name) && self.write_behind.is_delegated(inode) {
             self.return_all().await?;
         }
+        Ok(())
+    }
+
+    /// Downgrades an inode before one of its attributes changes.
+    async fn prepare_xattr(&self, inode: InodeId, name: &[u8]) -> Outcome<Clearance> {
+        self.return_for_acl(inode, name).await?;
         let clearance = self.barrier(Publication::NOTHING, &[inode]).await?;
         if !self.has_descriptor(inode) {
             self.expect_name(inode).await?;
@@ -169,7 +222,10 @@ impl MountedFs {
         if is_refused(name) {
             return Err(Errno::EOPNOTSUPP);
         }
-        if is_acl(name) && self.write_behind.is_bare(inode) {
+        if is_acl(name)
+            && let Some(acls) = self.write_behind.acls(inode)
+            && as_xattrs(acls).all(|(known, _)| known != name)
+        {
             return Ok(());
         }
         let clearance = self.prepare_xattr(inode, name).await?;
@@ -181,7 +237,9 @@ impl MountedFs {
                 removed => removed.map_err(to_errno),
             }
         };
-        self.change_inode(clearance, inode, removed).await
+        let removed = self.change_inode(clearance, inode, removed).await;
+        self.return_for_acl(inode, name).await?;
+        removed
     }
 }
 

@@ -16,8 +16,9 @@ use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::Attributes;
 use cairn_protocol::repoll::repolled;
 use fuser::{
-    INodeNo, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty,
-    ReplyCopyFileRange, ReplyEntry, ReplyLock, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyWrite, ReplyXattr, Request,
+    INodeNo, ReplyAttr, ReplyCopyFileRange, ReplyCreate, ReplyData, ReplyDirectory,
+    ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyLock, ReplyLseek, ReplyOpen, ReplyStatfs,
+    ReplyWrite, ReplyXattr, Request,
 };
 use futures::FutureExt;
 use futures::future::BoxFuture;

@@ -276,13 +276,7 @@ pub(super) fn add_entries(
         let keep_name = name_ttl(fs, answer, place, attributes);
         let keep = keep.min(keep_name);
         let (name, cookie) = (OsStr::from_bytes(&entry.name), cookie(first + count));
-        if reply.add(
-            cookie,
-            name,
-            &keep,
-            &attr,
-            generation(fs, attributes),
-        ) {
+        if reply.add(cookie, name, &keep, &attr, generation(fs, attributes)) {
             return Some((count, true));
         }
         fs.inodes.note_named(attributes);

@@ -12,15 +12,17 @@ use cairn_protocol::messages::common::InodeKind;
 use cairn_protocol::messages::lock::LockSpace;
 use cairn_protocol::messages::operation::XattrMode;
 use fuser::{
-    FallocateFlags, FileType, LockType, Mode, ReplyCopyFileRange, SecurityContext, SetAttr, Whence, XattrFlags, CopyFileRangeFlags, FileHandle, Filesystem, FopenFlags, INodeNo, IoctlFlags,
-    KernelConfig, LockOwner, OpenFlags, Owner, PollEvents, PollNotifier, RenameFlags,
-    ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry,
-    ReplyIoctl, ReplyLock, ReplyLseek, ReplyOpen, ReplyPoll, ReplyStatfs, ReplyStatx, ReplyWrite,
-    ReplyXattr, Request, RequestId, StatxMask, TimeOrNow, WriteFlags,
+    CopyFileRangeFlags, FallocateFlags, FileHandle, FileType, Filesystem, FopenFlags, INodeNo,
+    IoctlFlags, KernelConfig, LockOwner, LockType, Mode, OpenFlags, Owner, PollEvents,
+    PollNotifier, RenameFlags, ReplyAttr, ReplyCopyFileRange, ReplyCreate, ReplyData,
+    ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyIoctl, ReplyLock, ReplyLseek,
+    ReplyOpen, ReplyPoll, ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr, Request, RequestId,
+    SecurityContext, SetAttr, StatxMask, TimeOrNow, Whence, WriteFlags, XattrFlags,
 };
 
 use super::convert::{
-    NOBODY, file_attr, inode_id, is_alias, lock_call, lock_type, maker, permissions, reply_xattr, requester,
+    NOBODY, file_attr, inode_id, is_alias, lock_call, lock_type, maker, permissions, reply_xattr,
+    requester,
 };
 use super::{Adapter, pause};
 use crate::caller::Thread;
@@ -97,7 +99,15 @@ impl Filesystem for Adapter {
         if handle.is_some_and(|it| self.is_lost(it)) {
             return reply.error(fuser::Errno::EIO);
         }
-        let SetAttr { mode, uid, gid, size, atime, mtime, .. } = changes;
+        let SetAttr {
+            mode,
+            uid,
+            gid,
+            size,
+            atime,
+            mtime,
+            ..
+        } = changes;
         let specific = |time: Option<TimeOrNow>| match time {
             Some(TimeOrNow::SpecificTime(time)) => Some(file_time::from_system_time(time)),
             Some(TimeOrNow::Now) | None => None,
@@ -204,7 +214,8 @@ impl Filesystem for Adapter {
             name.as_bytes().to_vec(),
         );
         self.answer_entry(request, reply, (parent, name), async move {
-            fs.mkdir(who, inode_id(parent), &bytes, permissions(mode)).await
+            fs.mkdir(who, inode_id(parent), &bytes, permissions(mode))
+                .await
         });
     }
 

@@ -7,18 +7,13 @@ use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::{Attributes, Caller, InodeKind};
 use cairn_protocol::messages::operation::SetAttributes;
 use cairn_protocol::names::{UNREGISTERED_ID, is_table_id};
-use cairn_protocol::rules;
+use cairn_protocol::{acl, rules};
 
 use super::{NewInode, State, WriteBehind};
 
 const SET_IDS: u32 = libc::S_ISUID | libc::S_ISGID;
 const WRITE: u32 = libc::W_OK as u32;
 const WRITE_AND_SEARCH: u32 = WRITE | libc::X_OK as u32;
-
-fn allows(caller: &Caller, inode: &Attributes, mask: u32) -> bool {
-    !inode.has_acl
-        && (caller.uid == 0 || rules::mode_allows(caller, inode.mode, (inode.uid, inode.gid), mask))
-}
 
 impl WriteBehind {
     /// Learns from an inode in the cluster that its owner and group are valid.
@@ -40,6 +35,20 @@ impl State {
             .all(|it| rules::is_assigned(it, self.name_count))
     }
 
+    fn allows(&self, caller: &Caller, inode: &Attributes, mask: u32) -> bool {
+        let owner = (inode.uid, inode.gid);
+        let by_mode = caller.uid == 0 || rules::mode_allows(caller, inode.mode, owner, mask);
+        // An ACL does not apply to the superuser, and the mode holds its entry for the owner.
+        if !inode.has_acl || rules::owns(caller, inode.uid) {
+            return by_mode;
+        }
+        match self.acls(InodeId(inode.inode)) {
+            Some(acls) if acls.access.is_empty() => by_mode,
+            Some(acls) => acl::allows(&acls.access, caller, owner, mask),
+            None => false,
+        }
+    }
+
     /// The mount's user and an exclusive inode, if that user has the rights of its owner.
     pub(super) fn owned(&self, inode: InodeId) -> Option<(&Caller, &Attributes)> {
         let (actor, found) = (
@@ -54,19 +63,19 @@ impl State {
         self.delegated.contains_key(&directory)
             && self
                 .owned(directory)
-                .is_some_and(|(actor, it)| allows(actor, it, WRITE_AND_SEARCH))
+                .is_some_and(|(actor, it)| self.allows(actor, it, WRITE_AND_SEARCH))
     }
 
     pub(super) fn may_create(&self, who: &Caller, new: &NewInode<'_>) -> bool {
         self.owned(new.parent)
-            .is_some_and(|(_, it)| allows(who, it, WRITE_AND_SEARCH))
+            .is_some_and(|(_, it)| self.allows(who, it, WRITE_AND_SEARCH))
             && rules::may_create(who, new.kind)
             && self.are_assigned([who.uid, who.gid])
     }
 
     pub(super) fn may_truncate(&self, file: InodeId) -> bool {
         self.owned(file)
-            .is_some_and(|(actor, it)| allows(actor, it, WRITE))
+            .is_some_and(|(actor, it)| self.allows(actor, it, WRITE))
     }
 
     pub(super) fn may_set(&self, set: &SetAttributes) -> bool {

@@ -9,7 +9,7 @@ use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::Attributes;
 use tokio::time::Instant;
 
-use super::{Directory, Dirent, ExclusiveInode, Phase, State, WriteBehind};
+use super::{Acls, Directory, Dirent, ExclusiveInode, Phase, State, WriteBehind};
 
 /// How long unidentified strays may exist after a request whose outcome is unknown.
 pub(super) const UNSURE: Duration = Duration::from_secs(600);
@@ -34,7 +34,7 @@ impl WriteBehind {
     pub(crate) fn adopt(
         &self,
         (tenure, log_index): (Tenure, Option<u64>),
-        made: &Attributes,
+        (made, acls): (&Attributes, Acls),
         names: BTreeMap<Box<[u8]>, Dirent>,
     ) -> bool {
         let mut state = self.lock();
@@ -59,6 +59,7 @@ impl WriteBehind {
         state.note_ids(made.uid, made.gid);
         let own = ExclusiveInode {
             attributes: made.clone(),
+            acls: Acls::default(),
             committed: false,
             created: 0,
             directories: Vec::new(),
@@ -69,6 +70,7 @@ impl WriteBehind {
             names,
             step: state.log.last,
             changes: 0,
+            acls,
         };
         state.insert(InodeId(made.inode), directory);
         state.policy.note_adoption(InodeId(made.inode));
@@ -269,6 +271,7 @@ impl WriteBehind {
             state.covered.insert(inode);
             state.own.entry(inode).or_insert_with(|| ExclusiveInode {
                 attributes: attributes.clone(),
+                acls: Acls::default(),
                 committed: false,
                 created: 0,
                 directories: vec![directory],

@@ -8,7 +8,7 @@ use cairn_protocol::messages::operation::Truncate;
 use cairn_protocol::messages::operation::{Commit, OperationKind, ReadNote, SetAttributes};
 
 use super::log::entry;
-use super::{ExclusiveInode, LOCAL_VERSION, LocalCreate, Phase, State, WriteBehind};
+use super::{Acls, ExclusiveInode, LOCAL_VERSION, LocalCreate, Phase, State, WriteBehind};
 use crate::journal::format::Content;
 use crate::ledger::{Permit, Receipt};
 
@@ -158,7 +158,8 @@ impl WriteBehind {
         state.own.get(&inode).map(|own| own.attributes.clone())
     }
 
-    /// Whether an inode is exclusive and was created locally, and so has no extended attributes.
+    /// Whether an inode is exclusive and was created locally, and so has no extended attributes
+    /// other than inherited ACLs.
     pub(crate) fn is_bare(&self, inode: InodeId) -> bool {
         let state = self.lock();
         state.own.get(&inode).is_some_and(|own| own.created != 0)
@@ -245,6 +246,7 @@ impl WriteBehind {
             .entry(InodeId(inode))
             .or_insert_with(|| ExclusiveInode {
                 attributes: attributes.clone(),
+                acls: Acls::default(),
                 committed: false,
                 created: 0,
                 directories: Vec::new(),

@@ -16,6 +16,7 @@
 //! session that holds the delegations, and is void once that session ends. Only journaled
 //! operations outlast it.
 
+mod acls;
 mod appends;
 mod batch;
 mod checks;
@@ -49,6 +50,7 @@ use cairn_protocol::messages::common::Attributes;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
+pub(crate) use self::acls::Acls;
 use self::appends::Appends;
 pub(crate) use self::batch::PendingOp;
 
@@ -88,6 +90,7 @@ struct Directory {
     step: u64,
     /// Counts the changes to the directory, whether applied locally or by the cluster.
     changes: u64,
+    acls: Acls,
 }
 
 /// The inode that a name refers to.
@@ -101,6 +104,8 @@ pub(crate) struct Dirent {
 #[derive(Clone, Debug)]
 struct ExclusiveInode {
     attributes: Attributes,
+    /// What it has inherited, if it was created locally.
+    acls: Acls,
     /// It has had a commit or a truncation since it became exclusive, so a read may need the
     /// cluster.
     committed: bool,

@@ -25,8 +25,9 @@ pub(crate) struct NewInode<'a> {
     pub(crate) parent: InodeId,
     pub(crate) name: &'a [u8],
     pub(crate) kind: InodeKind,
-    /// Permission bits, umask applied.
+    /// The permission bits that the program asks for.
     pub(crate) mode: u32,
+    pub(crate) umask: u32,
     pub(crate) rdev: u64,
     /// The target, if it is a symbolic link.
     pub(crate) target: &'a [u8],
@@ -115,9 +116,19 @@ impl WriteBehind {
             return LocalCreate::Exists;
         }
         let fits = !new.name.is_empty() && new.name.len() <= NAME_BYTES_MAX;
-        if !fits || above.has_acl || new.mode & (libc::S_ISGID | libc::S_ISUID) != 0 {
+        if !fits || new.mode & (libc::S_ISGID | libc::S_ISUID) != 0 {
             return LocalCreate::NotLocal;
         }
+        let (mode, acls) = directory.acls.pass_on(new);
+        let unused_umask = if directory.acls.default.is_empty() {
+            0
+        } else {
+            new.umask
+        };
+        let new = &NewInode {
+            mode,
+            ..new.clone()
+        };
         if !state.may_create(who, new) {
             return LocalCreate::NotLocal;
         }
@@ -131,9 +142,11 @@ impl WriteBehind {
             return LocalCreate::NoNumber;
         };
         let now = state.now();
-        let attributes = new.attributes(who, &above, InodeId(inode), now);
+        let mut attributes = new.attributes(who, &above, InodeId(inode), now);
+        attributes.has_acl = !acls.is_empty();
         let mut entry = entry(new.operation(), now);
         (entry.step.inode, entry.step.caller, entry.opens) = (inode, caller, new.opens);
+        entry.step.umask = unused_umask;
         let receipt = state.push(permit, entry, Vec::new());
         let step = receipt.seq;
         let named = Dirent {
@@ -142,6 +155,7 @@ impl WriteBehind {
         };
         let own = ExclusiveInode {
             attributes: attributes.clone(),
+            acls: acls.clone(),
             committed: false,
             created: step,
             directories: Vec::new(),
@@ -153,7 +167,13 @@ impl WriteBehind {
             state.covered.insert(InodeId(attributes.inode));
         }
         if new.kind == InodeKind::Directory {
-            state.insert(InodeId(inode), Directory::default());
+            state.insert(
+                InodeId(inode),
+                Directory {
+                    acls,
+                    ..Directory::default()
+                },
+            );
         }
         drop(state);
         self.work.notify_one();

@@ -58,7 +58,11 @@ fn delegate(names: &[(&str, u64)]) -> WriteBehind {
             },
         )
     });
-    assert!(write_behind.adopt(TENURE, &directory(TOP), names.collect()));
+    assert!(write_behind.adopt(
+        TENURE,
+        (&directory(TOP), Default::default()),
+        names.collect()
+    ));
     write_behind.reserve(SESSION, 1000..2000);
     write_behind
 }
@@ -69,6 +73,7 @@ fn make(write_behind: &WriteBehind, name: &str) -> InodeId {
         name: name.as_bytes(),
         kind: InodeKind::File,
         mode: 0o644,
+        umask: 0,
         rdev: 0,
         target: b"",
         replication: 3,
@@ -132,10 +137,18 @@ fn names_are_counted_and_when_there_are_too_many_all_are_given_back() {
         let many: BTreeMap<Box<[u8]>, Dirent> = many.collect();
         total += many.len();
         // Adopting a directory again does not count its names twice.
-        assert!(write_behind.adopt(TENURE, &directory(inode), many.clone()));
+        assert!(write_behind.adopt(
+            TENURE,
+            (&directory(inode), Default::default()),
+            many.clone()
+        ));
         write_behind.forget_directory(inode);
-        assert!(write_behind.adopt(TENURE, &directory(inode), many.clone()));
-        assert!(write_behind.adopt(TENURE, &directory(inode), many));
+        assert!(write_behind.adopt(
+            TENURE,
+            (&directory(inode), Default::default()),
+            many.clone()
+        ));
+        assert!(write_behind.adopt(TENURE, (&directory(inode), Default::default()), many));
         assert_eq!(names(), total);
         if total > NAMES_MAX {
             break;
@@ -240,7 +253,11 @@ fn links_that_could_be_refused_are_left_to_the_cluster() {
 fn a_link_knows_where_the_other_names_are_by_then() {
     let write_behind = delegate(&[]);
     for inode in (TOP.0 + 1..TOP.0 + 4).map(InodeId) {
-        assert!(write_behind.adopt(TENURE, &directory(inode), BTreeMap::new()));
+        assert!(write_behind.adopt(
+            TENURE,
+            (&directory(inode), Default::default()),
+            BTreeMap::new()
+        ));
     }
     let file = make(&write_behind, "a");
     let (from, to) = ((TOP, &b"a"[..]), (InodeId(TOP.0 + 1), &b"a"[..]));
@@ -405,7 +422,11 @@ async fn each_quick_recall_doubles_the_changes_before_the_next_request() {
         }
         assert!(write_behind.end(SESSION));
         counts.extend(changes_until_request(&write_behind, TOP));
-        assert!(write_behind.adopt(TENURE, &directory(TOP), BTreeMap::new()));
+        assert!(write_behind.adopt(
+            TENURE,
+            (&directory(TOP), Default::default()),
+            BTreeMap::new()
+        ));
     }
     assert_eq!(counts, [32, 64, 128, 32, 64]);
 }

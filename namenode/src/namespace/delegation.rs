@@ -290,8 +290,8 @@ pub fn kept_by(
     Ok(is_kept.then_some(SessionId(delegation.session)))
 }
 
-/// Whether the directory can be delegated. What is made below an access control list depends on it, which clients do not see.
-/// The holder of a snapshottable directory would deny that `.snapshot` exists.
-pub(super) fn is_possible(directory: &InodeRecord) -> bool {
-    directory.default_acl.is_empty() && !directory.snapshottable
+/// Whether the directory can be delegated. What is made in it depends on its default ACL, so the
+/// holder must know that. The holder of a snapshottable directory would deny that `.snapshot` exists.
+pub(super) fn is_possible(directory: &InodeRecord, knows_acl: bool) -> bool {
+    (knows_acl || directory.default_acl.is_empty()) && !directory.snapshottable
 }

@@ -1,11 +1,11 @@
 //! Records of inodes as people see them: attributes, times, version, and the right to change content.
 
+use cairn_protocol::acl;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::{Attributes, InodeKind, Location};
 use cairn_protocol::messages::operation::{InodeOutcome, OutcomeKind, OutcomeValue};
 use cairn_protocol::{ErrorCode, level};
 
-use super::acl;
 use super::context::{Context, Stamp};
 use super::delegation;
 use super::error::OpError;

@@ -31,7 +31,6 @@
 //! ops        what clients ask for; internal: what only the leader proposes; read: queries
 //! ```
 
-mod acl;
 mod apply;
 mod chunks;
 mod clearance;

@@ -1,10 +1,10 @@
 //! Mode bits and access control lists: who may read, write, search, delete and change what. uid 0 may all that Linux lets it.
 
+use cairn_protocol::acl;
 use cairn_protocol::messages::common::{Caller, InodeKind};
 use cairn_protocol::rules;
 pub(super) use cairn_protocol::rules::in_group;
 
-use super::acl;
 use crate::store::Directory;
 use crate::store::records::InodeRecord;
 

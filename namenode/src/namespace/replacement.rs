@@ -1,9 +1,10 @@
 //! Gives a new file the permissions of the file that it replaces, so that no user gains access.
 
+use cairn_protocol::acl;
 use cairn_protocol::level;
 
 use super::context::Context;
-use super::{acl, inode, permission};
+use super::{inode, permission};
 use crate::store::records::InodeRecord;
 
 /// As a write into the old file would, this drops the set-id bits. The caller keeps the owner and

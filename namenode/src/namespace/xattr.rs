@@ -11,11 +11,11 @@
 //! system.cairn.object         from level 15, the superuser: see `object_state`
 //! ```
 
+use cairn_protocol::acl::Acl;
 use cairn_protocol::messages::bucket::{CORS_XATTR, POLICY_XATTR};
 use cairn_protocol::messages::common::{Caller, InodeKind, Location};
 use cairn_protocol::{ErrorCode, level};
 
-use super::acl::Acl;
 use super::context::Context;
 use super::error::OpError;
 use super::permission::{self, READ, SETGID, STICKY, WRITE};

@@ -1,28 +1,26 @@
-//! POSIX access control lists, as acl(5) has them: who may what beyond owner, group and others, and what new inodes of a directory
-//! get. Kept in the inode in the form of [`cairn_protocol::acl`].
+//! What a POSIX access control list means, as in acl(5): whom it admits, and what new inodes inherit.
+//! Apply and a mount's write-behind share these rules, so their results must never change.
 //!
 //! A list always agrees with the mode: owner and others are the mode's, and the mode's group bits are the mask (or the
 //! group's entry where there is none). A list that says no more than a mode is not kept.
 
-use cairn_protocol::acl::{self, Entry, Tag};
-use cairn_protocol::messages::common::Caller;
-
-use super::permission::in_group;
-use crate::store::records::InodeRecord;
+use crate::acl::{self, Entry, Tag};
+use crate::messages::common::Caller;
+use crate::rules::in_group;
 
 /// Longest list: Linux takes no more than a page from a file system in user space.
-pub(super) const BYTES_MAX: usize = 4096;
+const BYTES_MAX: usize = 4096;
 
 const ALL: u32 = 7;
 const MODE_BITS: u32 = 0o777;
 
 /// A valid list.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Acl(Vec<Entry>);
+pub struct Acl(Vec<Entry>);
 
 impl Acl {
     /// `None` if the bytes are no valid list.
-    pub(super) fn parse(bytes: &[u8]) -> Option<Self> {
+    pub fn parse(bytes: &[u8]) -> Option<Self> {
         if bytes.len() > BYTES_MAX {
             return None;
         }
@@ -41,7 +39,8 @@ impl Acl {
             && (!named || count(Tag::Mask) == 1)
     }
 
-    pub(super) fn encode(&self) -> Vec<u8> {
+    /// The binary form.
+    pub fn encode(&self) -> Vec<u8> {
         acl::encode(self.0.iter().copied())
     }
 
@@ -66,25 +65,25 @@ impl Acl {
     }
 
     /// The mode's nine bits.
-    pub(super) fn mode(&self) -> u32 {
+    pub fn mode(&self) -> u32 {
         let bits = |tag| self.find(tag).unwrap_or(0);
         bits(Tag::Owner) << 6 | bits(self.group_class()) << 3 | bits(Tag::Other)
     }
 
     /// A mode says the same.
-    pub(super) fn is_minimal(&self) -> bool {
+    pub fn is_minimal(&self) -> bool {
         self.0.len() == 3
     }
 
     /// What chmod(2) makes of it.
-    pub(super) fn set_mode(&mut self, mode: u32) {
+    fn set_mode(&mut self, mode: u32) {
         self.set(Tag::Owner, mode >> 6);
         self.set(self.group_class(), mode >> 3);
         self.set(Tag::Other, mode);
     }
 
     /// As the default list of a directory: the list of what is made in it with this mode, which gets no more than either says.
-    pub(super) fn inherited(&self, mode: u32) -> Self {
+    fn inherited(&self, mode: u32) -> Self {
         let mut own = self.clone();
         own.set_mode(self.mode() & mode);
         own
@@ -116,19 +115,12 @@ impl Acl {
 }
 
 /// Whether a stored list gives the caller all bits of `mask`. One that is damaged gives nothing.
-pub(super) fn allows(acl: &[u8], caller: &Caller, owner: (u32, u32), mask: u32) -> bool {
+pub fn allows(acl: &[u8], caller: &Caller, owner: (u32, u32), mask: u32) -> bool {
     Acl::parse(acl).is_some_and(|acl| acl.allows(caller, owner, mask))
 }
 
-/// Whether an inode's lists are valid and agree with its mode.
-pub(super) fn agrees(record: &InodeRecord) -> bool {
-    let shown = Acl::parse(&record.acl).map(|acl| acl.mode());
-    let own = record.acl.is_empty() || shown == Some(record.mode & MODE_BITS);
-    own && (record.default_acl.is_empty() || Acl::parse(&record.default_acl).is_some())
-}
-
 /// A stored list after chmod(2).
-pub(super) fn after_chmod(acl: &[u8], mode: u32) -> Vec<u8> {
+pub fn after_chmod(acl: &[u8], mode: u32) -> Vec<u8> {
     match Acl::parse(acl) {
         Some(mut acl) => {
             acl.set_mode(mode);
@@ -139,7 +131,7 @@ pub(super) fn after_chmod(acl: &[u8], mode: u32) -> Vec<u8> {
 }
 
 /// Mode and list of what is made with `mode` in a directory with this default list.
-pub(super) fn inherit(default: &[u8], mode: u32) -> (u32, Vec<u8>) {
+pub fn inherit(default: &[u8], mode: u32) -> (u32, Vec<u8>) {
     let Some(default) = Acl::parse(default) else {
         return (mode & !MODE_BITS, Vec::new());
     };
@@ -154,7 +146,7 @@ pub(super) fn inherit(default: &[u8], mode: u32) -> (u32, Vec<u8>) {
 
 #[cfg(test)]
 mod tests {
-    use cairn_protocol::messages::common::Caller;
+    use crate::messages::common::Caller;
 
     use super::{Acl, Entry, Tag, allows, inherit};
 

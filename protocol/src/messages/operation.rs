@@ -531,6 +531,10 @@ pub struct Step {
     /// In whose name, if not in that of the request: only the superuser speaks for others.
     #[prost(message, optional, tag = "4")]
     pub caller: Option<Caller>,
+    /// The umask of a creation below a default ACL, from level 17. It applies if another client has
+    /// removed that ACL before a late step arrives.
+    #[prost(uint32, tag = "5")]
+    pub umask: u32,
 }
 
 /// Takes the delegation of directories, which only their owner may, for the session, or gives it back. Names in a delegated directory are seen and
@@ -908,6 +912,13 @@ mod tests {
         };
         let cases = [
             (hex(&step), "0a0432020a0010021903000000000000 00"),
+            (
+                hex(&Step {
+                    umask: 0o22,
+                    ..step.clone()
+                }),
+                "0a0432020a0010021903000000000000 00 2812",
+            ),
             (hex(&delegate), "0a020102 120103"),
             (hex(&commit), "0a00 3005"),
             (hex(&rewrite), "0a00 1802 3809"),

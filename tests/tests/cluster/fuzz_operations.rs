@@ -33,7 +33,7 @@ use futures::future::join_all;
 use prost::Message;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
-use rand::{RngExt, Rng, SeedableRng};
+use rand::{Rng, RngExt, SeedableRng};
 
 use super::fuzz::{count_panics, panics, seed};
 
@@ -384,6 +384,7 @@ impl Imagination {
                     inode: it.inode(),
                     at_ns: it.number(),
                     caller: it.maybe(|_| Caller::default()),
+                    umask: it.number() as u32,
                 }),
             }),
             Kind::Delegate(_) => Kind::Delegate(Delegate {

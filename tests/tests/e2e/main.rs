@@ -35,6 +35,7 @@ mod many_paths;
 mod mount_basics;
 mod mount_build;
 mod mount_costs;
+mod mount_default_acls;
 mod mount_disk_cache;
 mod mount_failures;
 mod mount_files;

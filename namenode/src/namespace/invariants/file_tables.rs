@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use cairn_protocol::acl::Acl;
 use cairn_protocol::ids::{ChunkId, InodeId, MapId};
 use prost::Message;
 
 use super::Page;
 use crate::namespace::extents::{self, INLINE_EXTENTS_MAX};
-use crate::namespace::{acl, delegation, inode, shared};
+use crate::namespace::{delegation, inode, shared};
 use crate::store::chunk_use::UseOwner;
 use crate::store::records::{ExtentRecord, InodeRecord};
 use crate::store::{self, KeyKind, Read, StoreError};
@@ -111,7 +112,7 @@ fn check_inode(
     if let Some(problem) = shared_holders_problem(read, record)? {
         page.problem("I11", format!("inode {id} {problem}"));
     }
-    if !acl::agrees(record) {
+    if !has_valid_acls(record) {
         page.problem(
             "I2",
             format!(
@@ -304,4 +305,11 @@ fn shared_holders_problem(
     } else {
         None
     })
+}
+
+/// Whether an inode's ACLs are valid and agree with its mode.
+fn has_valid_acls(record: &InodeRecord) -> bool {
+    let shown = Acl::parse(&record.acl).map(|acl| acl.mode());
+    let own = record.acl.is_empty() || shown == Some(record.mode & 0o777);
+    own && (record.default_acl.is_empty() || Acl::parse(&record.default_acl).is_some())
 }

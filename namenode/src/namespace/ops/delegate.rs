@@ -1,8 +1,8 @@
 //! Delegates directories to the session, or takes delegations back that it does not need any more.
 
-use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::operation::{Delegate, Done, OutcomeKind, OutcomeValue};
+use cairn_protocol::{ErrorCode, level};
 
 use super::transaction::ITEMS_MAX;
 use crate::namespace::context::Context;
@@ -58,7 +58,8 @@ fn take(txn: &mut Txn, ctx: &Context, id: InodeId) -> Result<(), OpError> {
     if !may || !Locator::new(txn, &ctx.caller)?.position(id)?.is_inside() {
         return Err(failed(ErrorCode::PermissionDenied));
     }
-    if !delegation::is_possible(&record) {
+    // A mount reads the ACL after the grant. Those of 0.5.0 return a directory that has one.
+    if !delegation::is_possible(&record, ctx.stamp.level >= level::V0_6) {
         return Err(failed(ErrorCode::NotSupported));
     }
     if quota::is_tight(txn, id)? {

@@ -2,6 +2,7 @@
 //! utimensat(2).
 
 use cairn_protocol::ErrorCode;
+use cairn_protocol::acl;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::InodeKind;
 use cairn_protocol::messages::operation::{OutcomeValue, SetAttributes};
@@ -11,7 +12,7 @@ use crate::namespace::error::OpError;
 use crate::namespace::inode::REPLICATION_MAX;
 use crate::namespace::internal::register_names::check_assigned;
 use crate::namespace::permission::{self, MODE_MASK, SETGID, WRITE};
-use crate::namespace::{acl, delegation, inode, path, replication};
+use crate::namespace::{delegation, inode, path, replication};
 use crate::store::records::InodeRecord;
 use crate::store::{self, Txn};
 

@@ -42,7 +42,7 @@ pub(super) fn apply(txn: &mut Txn, cmd: &SetXattr, ctx: &Context) -> Result<Outc
     if acl.is_some() {
         let named = (&cmd.name[..], &cmd.value[..]);
         xattr::set_acl(&ctx.caller, &cmd.location, &mut node.inode, named)?;
-        if !delegation::is_possible(&node.inode) {
+        if !delegation::is_possible(&node.inode, false) {
             delegation::replace(&mut node.inode, ctx, Delegation::default());
         }
     } else {

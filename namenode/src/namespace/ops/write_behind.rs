@@ -1,13 +1,13 @@
 //! What a client did by itself in directories that are delegated to its session: in one step or not at all, as if each had been asked
 //! for when it was done.
 
-use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::Caller;
 use cairn_protocol::messages::journal::JournalStep;
 use cairn_protocol::messages::operation::{
     Done, OperationKind, OutcomeKind, OutcomeValue, Step, WriteBehind,
 };
+use cairn_protocol::{ErrorCode, level};
 
 use super::transaction::{self, ITEMS_MAX};
 use crate::namespace::context::{Context, Stamp};
@@ -89,13 +89,17 @@ fn take(
     session: &mut SessionRecord,
     budget: &mut usize,
 ) -> Result<OutcomeValue, OpError> {
+    let mut caller = caller_of(step, ctx)?;
+    if ctx.stamp.level >= level::V0_6 {
+        caller.umask |= step.umask;
+    }
     let ctx = Context {
         stamp: Stamp {
             at_ns: time_of(step, ctx, session),
             ..ctx.stamp
         },
         inode: number(step, session)?,
-        caller: caller_of(step, ctx)?,
+        caller,
         step_index,
         ..ctx.clone()
     };
@@ -186,8 +190,10 @@ fn delegate(
     session: &mut SessionRecord,
     id: InodeId,
 ) -> Result<(), OpError> {
+    // A holder that has numbered the directory has also computed what it inherits.
+    let knows_acl = ctx.inode.is_some() && ctx.stamp.level >= level::V0_6;
     if let Some(mut record) = store::inode::get(txn, id)?
-        && delegation::is_possible(&record)
+        && delegation::is_possible(&record, knows_acl)
     {
         session.has_delegations = true;
         record.delegate(delegation::to(ctx.session, session));

@@ -733,6 +733,43 @@ fn only_an_owner_takes_a_directory_and_a_default_acl_forbids_it() {
 }
 
 #[test]
+fn from_level_17_a_holder_works_below_a_default_acl_and_its_umask_outlasts_that() {
+    let mut delegating = Delegating::new();
+    let raise = crate::namespace::command::RaiseLevel {
+        level: cairn_protocol::level::V0_6,
+    };
+    assert_eq!(
+        delegating
+            .world
+            .command(CommandKind::RaiseLevel(raise))
+            .code,
+        0
+    );
+    let acl = acl::list([7, 7, 0, 7, 0]);
+    let set = set_xattr("/d", "system.posix_acl_default", &acl);
+    delegating.send(A, set).unwrap();
+    assert_eq!(delegating.take(A, delegating.directory), Ok(()));
+    let first = delegating.reserve(A, 2).first;
+    let mut make = |path, inode| {
+        let step = Step {
+            umask: 0o077,
+            ..step(mkdir(path, 0o770), inode, 0)
+        };
+        let OutcomeKind::Inode(made) = delegating.write_behind(vec![step]).unwrap() else {
+            panic!("no inode");
+        };
+        (
+            made.attributes.mode,
+            delegating.recall(made.attributes.inode),
+        )
+    };
+    assert_eq!(make("/d/numbered", first), (0o770, true));
+    // The mount has not computed this one's ACLs.
+    assert_eq!(make("/d/unnumbered", 0), (0o770, false));
+    assert_eq!(make("/d/sub/without-acl", first + 1).0, 0o700);
+}
+
+#[test]
 fn the_feed_tells_others_to_forget_and_the_holder_to_give_back() {
     let mut delegating = Delegating::new();
     let directory = delegating.directory;
