@@ -17,7 +17,7 @@ use cairn_protocol::net::{self, Role, TcpListener, Tls};
 use cairn_protocol::rpc::{self, ConnectionOptions, Hello, Peers, RpcError, ServerOptions};
 use futures::future::BoxFuture;
 use rand::rngs::StdRng;
-use rand::{RngExt, Rng, SeedableRng};
+use rand::{Rng, RngExt, SeedableRng};
 use tokio::sync::watch;
 use tracing::info;
 

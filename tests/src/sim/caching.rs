@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use cairn_client::{CacheScope, FileSystem, IfExists, InodeId, SharedDelegations, WatchEvent};
 use rand::rngs::StdRng;
-use rand::{RngExt, Rng, SeedableRng};
+use rand::{Rng, RngExt, SeedableRng};
 use tokio::time::sleep;
 
 use super::cluster::{Cluster, connect};

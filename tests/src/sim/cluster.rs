@@ -26,7 +26,7 @@ use cairn_protocol::messages::common::Caller;
 use cairn_protocol::messages::stripe::Stripe;
 use futures::FutureExt;
 use rand::rngs::StdRng;
-use rand::{RngExt, Rng, SeedableRng};
+use rand::{Rng, RngExt, SeedableRng};
 use tempfile::TempDir;
 
 use super::options::Options;

@@ -18,7 +18,7 @@ use cairn_protocol::messages::operation::{
     IfExists, OperationKind, Precondition, Rename, RenameMode,
 };
 use rand::rngs::StdRng;
-use rand::{RngExt, Rng};
+use rand::{Rng, RngExt};
 use tokio::time::sleep;
 
 use super::cluster::connect;

@@ -31,7 +31,7 @@ use cairn_protocol::{Method, net};
 use cairn_tests::harness::{ClusterOptions, MiniCluster, content};
 use prost::Message;
 use rand::rngs::StdRng;
-use rand::{RngExt, Rng, SeedableRng};
+use rand::{Rng, RngExt, SeedableRng};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::forged_raft::{self, OTHER, STRANGER};

@@ -20,7 +20,10 @@ const PATIENCE: Duration = Duration::from_secs(240);
 /// The program under test: `target/<profile>/dfs`. A test is in `<profile>/build/<crate>/<hash>/out`.
 pub(crate) fn binary() -> PathBuf {
     let own = std::env::current_exe().expect("this test is a file");
-    let profile = own.ancestors().nth(5).expect("tests are below <profile>/build");
+    let profile = own
+        .ancestors()
+        .nth(5)
+        .expect("tests are below <profile>/build");
     let binary = profile.join("dfs");
     assert!(
         binary.is_file(),

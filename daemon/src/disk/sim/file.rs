@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rand::{RngExt, Rng};
+use rand::{Rng, RngExt};
 
 /// What a disk writes in one piece.
 pub(super) const SECTOR_BYTES: usize = 512;

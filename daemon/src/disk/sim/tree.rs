@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Component, Path};
 
-use rand::{RngExt, Rng};
+use rand::{Rng, RngExt};
 
 use super::file::SimFile;
 

@@ -6,7 +6,7 @@ use cairn_protocol::checksum::crc32c;
 use cairn_protocol::messages::storage::Code;
 use cairn_protocol::messages::stripe::Stripe;
 use rand::rngs::StdRng;
-use rand::{RngExt, Rng, SeedableRng};
+use rand::{Rng, RngExt, SeedableRng};
 
 use super::cells::CellGrid;
 use super::codec::Codec;

@@ -1,6 +1,5 @@
 //! Proposes the steps of the scan that fills the table `link` after an upgrade to level 6.
 
-
 use crate::controllers::term::Term;
 use crate::namespace::LINK_SCAN_STEP_MAX;
 use crate::namespace::command::{CommandKind, ScanLinks};

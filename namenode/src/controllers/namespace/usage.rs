@@ -1,6 +1,5 @@
 //! Settles the pending changes of directory totals, and counts existing files after an upgrade.
 
-
 use cairn_daemon::blocking;
 use cairn_protocol::rpc::RpcError;
 

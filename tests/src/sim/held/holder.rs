@@ -11,7 +11,7 @@ use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::{Attributes, InodeKind};
 use cairn_protocol::messages::operation::RenameMode;
 use rand::rngs::StdRng;
-use rand::{RngExt, Rng};
+use rand::{Rng, RngExt};
 use tokio::time::sleep;
 
 use super::mounted::{Mode, Mounted, PROGRAM};

@@ -19,7 +19,7 @@ use cairn_transfer::mirror::site::Site;
 use cairn_transfer::mirror::switch;
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
-use rand::{RngExt, Rng, SeedableRng};
+use rand::{Rng, RngExt, SeedableRng};
 use tokio::time::timeout;
 
 use super::stage::Stage;

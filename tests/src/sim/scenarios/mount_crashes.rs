@@ -16,7 +16,7 @@ use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::operation::RenameMode;
 use rand::rngs::StdRng;
-use rand::{RngExt, Rng, SeedableRng};
+use rand::{Rng, RngExt, SeedableRng};
 use tokio::time::{sleep, timeout};
 
 use super::super::cluster::connect;
