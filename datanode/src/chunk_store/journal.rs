@@ -125,7 +125,10 @@ impl Journal {
         if journal.disk.exists(&journal.path)? {
             let bytes = read_file(&*journal.disk, &journal.path, JOURNAL_BYTES as u64)?;
             let used = bytes
-                .chunks_exact(RECORD_LEN)
+                .as_chunks::<RECORD_LEN>()
+                .0
+                .iter()
+                .map(|it| &it[..])
                 .filter(|it| *it != [0xff; RECORD_LEN]);
             let (mut records, damaged): (Vec<_>, Vec<_>) =
                 used.partition(|it| u32_at(it, 0) == crc32c(&it[4..]));

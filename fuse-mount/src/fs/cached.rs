@@ -54,7 +54,9 @@ impl MountedFs {
         if !self.client.is_dirty(inode) {
             self.tracker.attributes().evict(inode);
         }
-        self.inodes
-            .see(Some(cached).filter(|_| !self.tracker.is_in_doubt())?)
+        if self.tracker.is_in_doubt() {
+            return None;
+        }
+        self.inodes.see(cached)
     }
 }

@@ -49,7 +49,7 @@ impl MountedFs {
     /// Updates what the keep-alives say about this mount.
     pub(super) fn describe(&self) {
         let delegations = self.write_behind.directory_count() as u64;
-        let stalled = Some(self.waits_for_answer()).filter(|_| self.is_stalled());
+        let stalled = self.is_stalled().then(|| self.waits_for_answer());
         // The message of an error may contain a path, and the status is public.
         let cause = stalled.map(|_| match self.write_behind.blocker() {
             Some(blocker) => blocker.code.text().to_owned(),

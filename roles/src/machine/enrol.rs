@@ -132,7 +132,7 @@ pub async fn setup(options: SetupOptions) -> anyhow::Result<()> {
         }
     };
     let mut enrolment = machine.certify(&authority, &description)?;
-    enrolment.new_authority = Some(authority.clone()).filter(|_| !options.recovered);
+    enrolment.new_authority = (!options.recovered).then(|| authority.clone());
     let state = MachineState {
         namenodes: vec![own.clone()],
         openness: Openness::Closed,

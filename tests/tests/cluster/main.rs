@@ -1,10 +1,5 @@
 //! Whole clusters in one process: one file per behaviour.
 
-#![expect(
-    clippy::unwrap_used,
-    reason = "all of this is tests: helpers fail where their test does"
-)]
-
 mod api;
 mod appender;
 mod bad_input;

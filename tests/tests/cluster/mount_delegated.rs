@@ -881,7 +881,7 @@ async fn a_file_that_is_written_all_the_time_holds_up_nobody() {
     mount.flush_for(InodeId(inode), handle, 0).await.unwrap();
     let writes = mount.clone();
     a.tasks.spawn(async move {
-        for at in 5.. {
+        for at in 5..u64::MAX {
             let written = writes.write(InodeId(inode), at, "x".into());
             written.await.unwrap();
             tokio::task::yield_now().await;

@@ -93,7 +93,6 @@ fn everything_acknowledged_is_there_after_all_processes_were_killed() {
 }
 
 /// How much readers prefer the replica in `VOLUME/chunks/XX/CHUNK.data`.
-#[expect(clippy::unwrap_used, reason = "a test helper")]
 fn weight(replica: &Path) -> u64 {
     let name = replica.file_stem().unwrap().to_str().unwrap();
     let volume = replica.ancestors().nth(3).unwrap();

@@ -1,10 +1,5 @@
 //! With tokens, the number of an inode opens nothing that its path does not; and what was opened stays open (ADR 16).
 
-#![expect(
-    clippy::unwrap_used,
-    reason = "all of this is tests: helpers fail where their test does"
-)]
-
 use std::fs;
 use std::future::Future;
 use std::path::PathBuf;

@@ -1,10 +1,5 @@
 //! A cluster with TLS and tokens: it works, and nobody gets in on any port without proof.
 
-#![expect(
-    clippy::unwrap_used,
-    reason = "all of this is tests: helpers fail where their test does"
-)]
-
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;

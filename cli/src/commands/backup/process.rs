@@ -51,7 +51,7 @@ pub(super) struct Running {
 impl Running {
     pub(super) fn start(command: &mut Command) -> Result<Self> {
         let mut watchdog = Watchdog::start()?;
-        let group = Some(Pid::from_child(&watchdog.0)).filter(|_| !std::io::stdin().is_terminal());
+        let group = (!std::io::stdin().is_terminal()).then(|| Pid::from_child(&watchdog.0));
         if let Some(group) = group {
             command.process_group(group.as_raw_nonzero().get());
         }

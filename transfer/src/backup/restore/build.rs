@@ -88,7 +88,7 @@ pub(super) struct Builder<'a> {
 
 pub(super) fn attribute_change(entry: &Entry) -> AttributeChange {
     AttributeChange {
-        mode: Some(entry.mode).filter(|_| entry.kind != InodeKind::Symlink),
+        mode: (entry.kind != InodeKind::Symlink).then_some(entry.mode),
         uid: Some(entry.uid),
         gid: Some(entry.gid),
         mtime_ns: Some(file_time::encode_clamped(entry.mtime_ns)),

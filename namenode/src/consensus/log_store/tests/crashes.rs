@@ -210,10 +210,7 @@ fn last_op(last: &Last, term: u64, model: &mut Model) -> Option<Op> {
         }
         Last::Truncate(count) => {
             let kept = model.entries.len().saturating_sub(*count as usize);
-            let next_index = match model.entries.get(kept) {
-                Some(first_cut) => first_cut.log_id.index,
-                None => return None,
-            };
+            let next_index = model.entries.get(kept)?.log_id.index;
             model.entries.truncate(kept);
             model.next_index = model.last().map(|last| last.index + 1);
             assert!(model.next_index.is_none_or(|next| next == next_index));
