@@ -57,7 +57,7 @@ def _commit(dfs: Path) -> str:
             return UNKNOWN
         commit = run([*git, "log", "-1", "--format=%h", "--", ".", *_NOT_THE_BUILD]).strip()
         changes = run([*git, "status", "--porcelain", "--untracked-files=no", "--", ".", *_NOT_THE_BUILD])
-    except (Failed, OSError):
+    except Failed, OSError:
         return UNKNOWN
     return f"{commit} with uncommitted changes" if changes else commit
 

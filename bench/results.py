@@ -63,6 +63,6 @@ class Results:
         temporary.replace(path)
 
     @staticmethod
-    def read(path: Path) -> "Results":
+    def read(path: Path) -> Results:
         fields = json.loads(path.read_text())
         return Results(Origin(**fields["origin"]), fields["systems"], [Row(**row) for row in fields["rows"]])

@@ -24,7 +24,7 @@ class Settings:
     """The rate of each disk in the suite `disks`."""
 
     @staticmethod
-    def parse(environment: Mapping[str, str]) -> "Settings":
+    def parse(environment: Mapping[str, str]) -> Settings:
         """Raises ValueError if a setting is invalid."""
         out = Path(environment["OUT"]).resolve() if environment.get("OUT") else None
         if out == PUBLISHED.resolve():

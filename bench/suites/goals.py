@@ -53,7 +53,7 @@ class Section:
         paired = (name for goal in self.goals for name in (goal.system, goal.reference))
         return list(dict.fromkeys([*self.also, *paired]))
 
-    def without_baseline(self) -> "Section":
+    def without_baseline(self) -> Section:
         goals = [it for it in self.goals if not it.reference.endswith("@baseline")]
         systems = tuple(it for it in self.systems() if not it.endswith("@baseline"))
         return replace(self, goals=goals, also=systems)

@@ -5,10 +5,10 @@ import os
 import posixpath
 import re
 import sys
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Buffer, Callable, Iterable, Iterator, Sequence
 from datetime import UTC, datetime
 from glob import has_magic
-from typing import TYPE_CHECKING, Any, Literal, TypeVar, overload
+from typing import Any, Literal, TypeVar, overload
 
 from fsspec import AbstractFileSystem
 from fsspec.callbacks import DEFAULT_CALLBACK, Callback
@@ -27,9 +27,6 @@ from ._reader import CacheableReader, FileReader
 from ._transaction import Transaction
 from ._wrappers import CompressedWriter, TextWriter
 from ._writer import FileWriter
-
-if TYPE_CHECKING:
-    from _typeshed import ReadableBuffer
 
 T = TypeVar("T")
 StrPath = str | os.PathLike[str]
@@ -418,9 +415,7 @@ class CairnFileSystem(AbstractFileSystem):  # type: ignore[misc]
             raise ValueError(f"mode {mode!r} is not supported: use r, w, x or a, with or without b")
         return FileWriter(native, path, mode, autocommit)
 
-    def pipe_file(
-        self, path: StrPath, value: "ReadableBuffer", mode: str = "overwrite", **kwargs: Any
-    ) -> None:
+    def pipe_file(self, path: StrPath, value: Buffer, mode: str = "overwrite", **kwargs: Any) -> None:
         with self.open(path, _write_mode(mode), **kwargs) as file:
             file.write(value)
 

@@ -45,7 +45,7 @@ class StoredLogin:
         except subprocess.CalledProcessError as error:
             if error.returncode == USAGE_STATUS:
                 raise PermissionError(f"dfs refuses the login of {principal}: run `dfs login`") from error
-        except (OSError, ValueError, KeyError, subprocess.TimeoutExpired):
+        except OSError, ValueError, KeyError, subprocess.TimeoutExpired:
             pass  # Another kind of login, or a fault that its renewal reports.
 
     def _run_dfs(self) -> None:
@@ -66,7 +66,7 @@ class StoredLogin:
             return time.time() * 1000 >= int(schedule["renew_at_ms"])
         except FileNotFoundError:
             return False
-        except (OSError, ValueError, KeyError, TypeError):
+        except OSError, ValueError, KeyError, TypeError:
             return True  # `dfs` names what is wrong with the file.
 
 

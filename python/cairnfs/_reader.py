@@ -4,6 +4,7 @@ import errno
 import io
 import operator
 import os
+from collections.abc import Buffer
 from typing import TYPE_CHECKING, Any
 
 from fsspec.spec import AbstractBufferedFile
@@ -11,8 +12,6 @@ from fsspec.spec import AbstractBufferedFile
 from . import _native
 
 if TYPE_CHECKING:
-    from _typeshed import WriteableBuffer
-
     from ._filesystem import CairnFileSystem
 
 
@@ -69,7 +68,7 @@ class FileReader(io.RawIOBase):
     def readall(self) -> bytes:
         return self.read()
 
-    def readinto(self, buffer: "WriteableBuffer", /) -> int:
+    def readinto(self, buffer: Buffer, /) -> int:
         view = memoryview(buffer).cast("B")
         count = self._current().read_into(self._position, view[: self._available(len(view))])
         self._position += count

@@ -59,5 +59,5 @@ def _is_running(task: str) -> bool:
     try:
         with open(f"/proc/self/task/{task}/stat", "rb") as stat:
             return stat.read().rpartition(b") ")[2].startswith((b"R", b"D"))
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return False

@@ -1,12 +1,10 @@
 """Text and compression for a `FileWriter`. Unlike generic wrappers, these pass on how a `with` block ends."""
 
 import io
-from typing import IO, TYPE_CHECKING, Any
+from collections.abc import Buffer
+from typing import IO, Any
 
 from ._writer import FileWriter
-
-if TYPE_CHECKING:
-    from _typeshed import ReadableBuffer
 
 
 class TextWriter(io.TextIOWrapper):
@@ -36,7 +34,7 @@ class CompressedWriter(io.RawIOBase):
     def tell(self) -> int:
         return self._compressor.tell()
 
-    def write(self, data: "ReadableBuffer", /) -> int:
+    def write(self, data: Buffer, /) -> int:
         return self._compressor.write(data)
 
     def flush(self) -> None:

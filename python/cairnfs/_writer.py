@@ -9,14 +9,11 @@ import posixpath
 import sys
 import threading
 import weakref
-from collections.abc import Callable
-from typing import TYPE_CHECKING, NoReturn
+from collections.abc import Buffer, Callable
+from typing import NoReturn
 
 from . import _native
 from ._ending import Ending, ending_of_block, ending_of_caller, is_in_finalizer
-
-if TYPE_CHECKING:
-    from _typeshed import ReadableBuffer
 
 
 class FileWriter(io.RawIOBase):
@@ -76,7 +73,7 @@ class FileWriter(io.RawIOBase):
     def tell(self) -> int:
         return self._position
 
-    def write(self, data: "ReadableBuffer", /) -> int:
+    def write(self, data: Buffer, /) -> int:
         """Writes all of `data`."""
         if self.closed:
             raise ValueError("I/O operation on closed file")

@@ -55,7 +55,7 @@ def reboot() -> None:
     def has_restarted() -> bool:
         try:
             return shell(read_id, seconds=10) != before
-        except (OSError, AssertionError):
+        except OSError, AssertionError:
             return False
 
     eventually(has_restarted, "the guest has restarted", seconds=900)

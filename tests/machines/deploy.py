@@ -4,6 +4,7 @@ import json
 import os
 import re
 import subprocess
+import sys
 import zipfile
 
 from cairn_rig import REPOSITORY, eventually, run, start
@@ -72,7 +73,8 @@ def users_need_no_token():
     client.ada("mkdir cairn && dfs mount --log mount.log cairn")
     assert client.ada("cat cairn/user/ada/private/secret") == "secret\n"
     program = "import cairnfs; print(cairnfs.CairnFileSystem().cat('/user/ada/private/secret'))"
-    assert client.ada(f'PYTHONPATH={WORK}/python python3 -c "{program}"') == "b'secret\\n'\n"
+    python = os.path.realpath(sys.executable)
+    assert client.ada(f'PYTHONPATH={WORK}/python {python} -c "{program}"') == "b'secret\\n'\n"
 
     step("a token of the superuser's issue outlasts that user's own")
     node1.root("dfs token issue ada --lifetime 720h --out /var/lib/ada.token; dfs token revoke --user root")

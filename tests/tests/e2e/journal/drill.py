@@ -127,7 +127,7 @@ class Cases(NetworkRig):
         """Reads a closed file through the second mount. A saved one may have an earlier version."""
         try:
             found = (self.other / path).read_bytes()
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             return None
         self.seen["reads"] += 1
         versions = self.jobs[str(Path(path).parent)].files.values() if path.endswith("saved") else []
