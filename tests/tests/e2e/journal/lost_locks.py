@@ -153,7 +153,9 @@ class Cases(NetworkRig):
         self.assertEqual(heirs[-1].process.wait(60), 0)
         # The start of a process is known to a hundredth of a second.
         elder = Script(self, '$PYTHON "$LOOP" <&0 & sleep 0.05; exec 9>elder; flock 9; >taken; wait')
-        elder.run("while not os.path.exists('taken'): time.sleep(0.02)")
+        # A lock holder's file shows on its own mount before the commit, which the freeze could prevent.
+        eventually((self.other / "d/taken").exists)
+        elder.run("os.stat('taken')")
         with self.asleep("d/child"):
             pass
         for heir in heirs:
