@@ -3,7 +3,7 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use rand::rngs::StdRng;
+use rand::rngs::{StdRng, SysRng};
 use rand::{RngExt, SeedableRng};
 use tokio::time::{Instant, sleep_until};
 
@@ -27,7 +27,8 @@ impl Randomness {
     pub(crate) fn new(seed: Option<u64>) -> Self {
         Self(Mutex::new(match seed {
             Some(seed) => StdRng::seed_from_u64(seed),
-            None => rand::make_rng(),
+            // A forked child inherits the thread's generator, and would repeat its siblings' nonces.
+            None => StdRng::try_from_rng(&mut SysRng).expect("the system has randomness"),
         }))
     }
 
