@@ -1,5 +1,6 @@
 """What becomes of open files and running scans when the interpreter ends."""
 
+import bz2
 import gzip
 import subprocess
 import sys
@@ -11,7 +12,7 @@ import pytest
 from pyarrow import parquet
 
 PROLOGUE = """
-import atexit, gzip, io, logging, sys, threading
+import atexit, bz2, gzip, io, logging, sys, threading
 late = []
 atexit.register(lambda: [call() for call in late])
 import cairnfs
@@ -29,7 +30,8 @@ LEFT_OPEN = {
     "wrapped": "f = io.TextIOWrapper(fs.open(path, 'wb')); print('new', file=f)",
     "in a module": "sys.f = fs.open(path, 'w'); print('new', file=sys.f)",
     "gzip": "f = fs.open(path, 'w', compression='gzip'); print('new', file=f)",
-    "gzip.open": "f = gzip.open(fs.open(path, 'wb'), 'wb'); f.write(b'new\\n'); f.flush()",
+    # Python's own `gzip.open` does not finish any file at exit, not even a local one.
+    "bz2.open": "f = bz2.open(fs.open(path, 'wb'), 'wb'); f.write(b'new\\n')",
     "logging": "logging.basicConfig(stream=fs.open(path, 'w'), format='%(msg)s'); logging.error('new')",
     "beside a thread": "f = fs.open(path, 'w'); print('new', file=f, flush=True); daemon()",
     "exit handler": "f = fs.open(path, 'w'); late.append(lambda: print('new', file=f))",
@@ -47,7 +49,8 @@ def test_a_file_that_is_left_open_is_stored(fs, top, kind):
     done = run(LEFT_OPEN[kind], f"{top}/f")
     assert (done.returncode, done.stderr) == (0, "")
     [content] = fs.read_files(fs.ls(top))
-    assert (gzip.decompress(content) if "gzip" in kind else content) == b"new\n"
+    decompress = {"gzip": gzip.decompress, "bz2.open": bz2.decompress}.get(kind, bytes)
+    assert decompress(content) == b"new\n"
 
 
 @pytest.mark.parametrize("kind", LEFT_OPEN)

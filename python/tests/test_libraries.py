@@ -64,7 +64,7 @@ def database(fs):
 def test_duckdb(top, database, kind):
     for name in "aba":
         database.sql(f"copy (from range(1000)) to 'cairn://{top}/{name}.{kind}'")
-    assert database.sql(f"select sum(range) from 'cairn://{top}/*.{kind}'").fetchone() == (999_000,)
+    assert database.sql(f"select sum(range) from 'cairn://{top}/*.{kind}'").fetchall() == [(999_000,)]
     with pytest.raises(duckdb.Error, match="NotADirectoryError") as raised:
         database.sql(f"copy (select 1) to 'cairn://{top}/a.{kind}/below'")
     assert "MISMATCH" not in str(raised.value)
