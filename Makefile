@@ -200,7 +200,8 @@ three-machines: bootstrap-debug # The deploy and security guides on network name
 doc: bootstrap-debug
 	@$(ENV) RUSTDOCFLAGS="-D warnings" cargo doc --workspace --lib --bins --examples --no-deps --quiet
 
-doc-api: bootstrap-debug # The documentation that users of the library read.
+doc-api: bootstrap-debug # The library and its documentation as users get them, without the feature `internal`.
+	@$(ENV) cargo check -p cairn-client --quiet
 	@$(ENV) RUSTDOCFLAGS="-D warnings" cargo doc -p cairn-client -p cairn-protocol --lib --no-deps --quiet
 
 reference: bootstrap-debug # Regenerates the reference pages for commands, settings and metrics.

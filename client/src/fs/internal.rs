@@ -7,7 +7,7 @@ use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::clients::{
     ClientDescription, ClientStatus, EvictClientRequest, ListClientsReply, ListClientsRequest,
 };
-use cairn_protocol::messages::common::{Attributes, InodeKind};
+use cairn_protocol::messages::common::Attributes;
 use cairn_protocol::messages::expiry::{
     ExpiryAction, ExpiryChange, ExpiryPolicy, ExpiryStatus, ListExpiryReply, ListExpiryRequest,
 };
@@ -16,18 +16,17 @@ use cairn_protocol::messages::load::{LoadKey, LoadRow, TopReply, TopRequest};
 use cairn_protocol::messages::lock::{LockMode, SetLock};
 use cairn_protocol::messages::lost_files::{FindLostFilesReply, FindLostFilesRequest};
 use cairn_protocol::messages::operation::{
-    CloseSession, CommitExtent, Operation, OperationKind, Precondition, RemoveTree, Rmdir, Step,
-    Transaction, Unlink,
+    CloseSession, CommitExtent, Operation, OperationKind, Step, Transaction,
 };
 use cairn_protocol::messages::session::{KeepAliveReply, KeepAliveRequest};
 use cairn_protocol::messages::space::{CompactReply, CompactRequest};
 use cairn_protocol::messages::trash::DeletionOrigin;
-use cairn_protocol::{ErrorCode, Failure, Method};
+use cairn_protocol::{ErrorCode, Method};
 use futures::future::try_join_all;
 
 use super::FileSystem;
 use super::copy::StagedCopy;
-use crate::error::{Error, Result, Subject};
+use crate::error::{Result, Subject};
 use crate::mutex::lock;
 use crate::open_file::OpenFile;
 use crate::path::Place;
@@ -169,41 +168,7 @@ impl Internal<'_> {
         listed: &Attributes,
         is_tree: bool,
     ) -> Result<()> {
-        let (location, subject) = place.resolve()?;
-        let is_directory = listed.kind() == InodeKind::Directory;
-        let mut unchanged = Precondition {
-            location: location.clone(),
-            inode: Some(listed.inode),
-            version: (!is_directory).then_some(listed.version),
-            ..Precondition::default()
-        };
-        let removal = match is_directory {
-            true if is_tree => OperationKind::RemoveTree(RemoveTree { location }),
-            true => OperationKind::Rmdir(Rmdir { location }),
-            false => OperationKind::Unlink(Unlink { location }),
-        };
-        loop {
-            match self
-                .0
-                .transaction(vec![unchanged.clone()], vec![removal.clone()])
-                .await
-            {
-                Err(error) if error.code() == ErrorCode::PreconditionFailed => {}
-                result => return result.map(drop).map_err(|error| error.about(subject)),
-            }
-            // The removal of another name of the file changes its version too.
-            let now = self.0.stat_link(place).await?;
-            let content = |it: &Attributes| (it.inode, it.size, it.mtime_ns);
-            if content(&now) != content(listed)
-                || unchanged.version.replace(now.version) == Some(now.version)
-            {
-                let failure = Failure::new(
-                    ErrorCode::PreconditionFailed,
-                    "it has changed since it was listed, and was not removed",
-                );
-                return Err(Error::Refused { subject, failure });
-            }
-        }
+        self.0.remove_listed(place, listed, is_tree).await
     }
 
     /// Checks whether files can be read, from `offset` in the first one on.

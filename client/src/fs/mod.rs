@@ -48,6 +48,7 @@ pub(crate) mod query;
 mod quota;
 mod read_files;
 mod real_path;
+mod remove_listed;
 pub(crate) mod small_files;
 pub(crate) mod snapshot_changes;
 pub(crate) mod snapshot_diff;

@@ -1,6 +1,7 @@
 //! Takes, lists, renames and deletes snapshots. They are read like any other files, under
 //! `DIRECTORY/.snapshot/NAME`.
 
+use cairn_protocol::Method;
 use cairn_protocol::messages::admin::AdminReply;
 use cairn_protocol::messages::operation::OperationKind;
 use cairn_protocol::messages::query::{QueryKind, QueryResult};
@@ -8,17 +9,13 @@ use cairn_protocol::messages::snapshot::{
     ChangeSnapshots, FlushedRequest, ListSnapshots, ListSnapshottable, RenameSnapshot,
     SnapshotAction, SnapshotListing, SnapshotSchedule, SnapshottableDirectory,
 };
-use cairn_protocol::{ErrorCode, Method};
 
 use super::FileSystem;
-use super::internal::Internal;
 use crate::error::{Error, Result, Subject};
 use crate::path::Place;
 
-/// The leader waits two seconds for each flush, and a busy mount may need longer.
-const FLUSH_ATTEMPTS: usize = 4;
-
-impl Internal<'_> {
+#[cfg(feature = "internal")]
+impl super::internal::Internal<'_> {
     /// Takes a snapshot as [`FileSystem::create_snapshot`] does. Returns why it may lack files that a
     /// mount has closed, if it may.
     pub async fn create_checked_snapshot(
@@ -26,6 +23,8 @@ impl Internal<'_> {
         directory: impl Into<Place>,
         name: impl Into<Vec<u8>>,
     ) -> Result<Option<String>> {
+        /// The leader waits two seconds for each flush, and a busy mount may need longer.
+        const FLUSH_ATTEMPTS: usize = 4;
         let (directory, action) = (directory.into(), SnapshotAction::Create(name.into()));
         let mut cause = None;
         for _ in 0..FLUSH_ATTEMPTS {
@@ -34,7 +33,9 @@ impl Internal<'_> {
                 .send_snapshot_change(directory.clone(), action.clone(), true)
                 .await
             {
-                Err(Error::Refused { failure, .. }) if failure.code == ErrorCode::WouldBlock => {
+                Err(Error::Refused { failure, .. })
+                    if failure.code == cairn_protocol::ErrorCode::WouldBlock =>
+                {
                     cause = Some(failure.message);
                 }
                 taken => return taken.map(|()| None),

@@ -11,7 +11,7 @@ pub use self::reader::AsyncReader;
 pub use self::writer::AsyncWriter;
 use crate::error::Error;
 
-/// The original error stays available through [`io::Error::get_ref`] and [`io::Error::downcast`].
+/// The original error stays available through [`io::Error::get_ref`] and `io::Error::downcast`.
 impl From<Error> for io::Error {
     fn from(error: Error) -> Self {
         let kind = match &error {

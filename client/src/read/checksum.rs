@@ -4,6 +4,7 @@ use cairn_protocol::checksum::{Crc32c, append_zeros, combine};
 use cairn_protocol::messages::common::Extent;
 use cairn_protocol::messages::query::Extents;
 
+#[cfg(feature = "internal")]
 use super::extents::ExtentPage;
 use super::reader::Reader;
 use crate::context::Context;
@@ -34,6 +35,7 @@ pub(crate) async fn checksum(context: &Context, place: &Place) -> Result<FileChe
 }
 
 /// From a page that describes a whole file; `None` if an extent is cut.
+#[cfg(feature = "internal")]
 pub(crate) fn known_checksum(page: &ExtentPage) -> Option<u32> {
     let (mut crc, mut offset) = (0, 0);
     for extent in page.extents().iter().map(|it| &it.extent) {

@@ -24,6 +24,7 @@ pub(crate) struct Randomness(Mutex<StdRng>);
 
 impl Randomness {
     /// From a seed, or from the system.
+    #[expect(clippy::expect_used, reason = "Linux always has randomness")]
     pub(crate) fn new(seed: Option<u64>) -> Self {
         Self(Mutex::new(match seed {
             Some(seed) => StdRng::seed_from_u64(seed),

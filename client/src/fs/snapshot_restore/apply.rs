@@ -281,15 +281,13 @@ impl Restore<'_> {
         let (Some(place), Some(listed)) = (self.place(name), &name.existing) else {
             return Err(Error::unexpected(&Subject::Path(name.path.clone())));
         };
-        let removed = found(
-            match self.fs.internal().remove_listed(&place, listed, true).await {
-                // The precondition held, but only root may remove a tree in a transaction.
-                Err(error) if error.code() == ErrorCode::NotSupported => {
-                    self.fs.remove_tree(place).await.map(drop)
-                }
-                result => result,
-            },
-        );
+        let removed = found(match self.fs.remove_listed(&place, listed, true).await {
+            // The precondition held, but only root may remove a tree in a transaction.
+            Err(error) if error.code() == ErrorCode::NotSupported => {
+                self.fs.remove_tree(place).await.map(drop)
+            }
+            result => result,
+        });
         let removed = self.log.check(&name.path, removed)?;
         if matches!(removed, Some(Some(_))) {
             self.log.add(&name.path, Deleted);
