@@ -75,7 +75,7 @@ cases! { "races.py":
     a_name_that_came_from_a_rename_is_invalidated,
     every_call_works_in_a_directory_that_has_just_moved,
     an_open_succeeds_while_its_own_mount_keeps_replacing_the_file,
-    filelock_takes_a_thousand_contended_locks,
+    filelock_takes_a_hundred_contended_locks,
 }
 
 cases! { "stale_caches.py":
@@ -109,6 +109,10 @@ mod long {
 
     cases! { "stale_caches.py":
         a_file_of_more_extents_than_a_commit_replaces_is_overwritten,
+    }
+
+    cases! { "races.py":
+        filelock_takes_a_thousand_contended_locks,
     }
 
     cases! { "drill.py":

@@ -254,15 +254,21 @@ class Cases(NetworkRig):
             self.shell(f"touch top/{kind}/done")
             self.assertEqual(reader.wait(), 0)
 
-    def test_filelock_takes_a_thousand_contended_locks(self):
+    def take_contended_locks(self, *counts):
         mounts = self.mount_three(MODES)
         self.shell("mkdir top/d; echo 0 >top/d/counter")
         lockers = [
             self.spawn(os.environ["FILELOCK"], "-c", LOCKER, at, count, cwd=self.work)
-            for at, count in zip(mounts, (333, 333, 334), strict=True)
+            for at, count in zip(mounts, counts, strict=True)
         ]
         self.assertEqual([it.wait() for it in lockers], [0, 0, 0])
-        self.assertEqual(self.dfs("cat", "/d/counter"), "1000")
+        self.assertEqual(self.dfs("cat", "/d/counter"), str(sum(counts)))
+
+    def test_filelock_takes_a_hundred_contended_locks(self):
+        self.take_contended_locks(33, 33, 34)
+
+    def test_filelock_takes_a_thousand_contended_locks(self):
+        self.take_contended_locks(333, 333, 334)
 
 
 if __name__ == "__main__":
