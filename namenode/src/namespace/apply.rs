@@ -69,9 +69,13 @@ fn apply_command(
                 CommandKind::Repoint(_) => Writes::InPlace,
                 _ => Writes::Versioned,
             };
-            attempt(txn, (stamp, writes), Enforcement::Strict, |txn| {
-                internal::apply(txn, kind, &ctx)
-            })
+            attempt(
+                txn,
+                &Caller::default(),
+                (stamp, writes),
+                Enforcement::Strict,
+                |txn| internal::apply(txn, kind, &ctx),
+            )
         }
         None => Ok(failed(Failure::new(
             ErrorCode::Malformed,
@@ -125,12 +129,18 @@ fn apply_client(
     }
     let enforcement = Enforcement::of(command.operation.kind.as_ref(), session);
     let run = |txn: &mut Txn| apply_operation(txn, command, &ctx);
-    let mut outcome = attempt(txn, (stamp, Writes::Versioned), enforcement, run)?;
+    let mut outcome = attempt(
+        txn,
+        &ctx.caller,
+        (stamp, Writes::Versioned),
+        enforcement,
+        run,
+    )?;
     // Only a refused command pays for the search among the mirrors.
     if outcome.code == ErrorCode::QuotaExceeded as u32
         && let Some(relaxed) = Enforcement::of_mirror_writer(txn, &command.operation, session)?
     {
-        outcome = attempt(txn, (stamp, Writes::Versioned), relaxed, run)?;
+        outcome = attempt(txn, &ctx.caller, (stamp, Writes::Versioned), relaxed, run)?;
     }
     let goes_on = outcome.code == ErrorCode::Delegated as u32;
     let closed = outcome.code == 0 && retry::ends_session(command);
@@ -183,13 +193,14 @@ fn apply_operation(
 /// Runs one command under a savepoint: a failure undoes it and becomes an outcome.
 fn attempt(
     txn: &mut Txn,
+    caller: &Caller,
     (stamp, writes): (Stamp, Writes),
     enforcement: Enforcement,
     run: impl FnOnce(&mut Txn) -> Result<Outcome, OpError>,
 ) -> Result<Outcome, StoreError> {
     txn.savepoint();
     let result = run(txn).and_then(|mut outcome| {
-        if let Some(recalled) = pass::run(txn, enforcement)? {
+        if let Some(recalled) = pass::run(txn, caller, enforcement)? {
             outcome.id = recalled.0;
         }
         Ok(outcome)

@@ -6,6 +6,7 @@
 
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::level;
+use cairn_protocol::messages::common::Caller;
 
 use super::error::OpError;
 use super::quota::Enforcement;
@@ -45,14 +46,18 @@ pub(super) struct TreeChanges {
 }
 
 /// Returns a directory that the command's session must return.
-pub(super) fn run(txn: &mut Txn, enforcement: Enforcement) -> Result<Option<InodeId>, OpError> {
+pub(super) fn run(
+    txn: &mut Txn,
+    caller: &Caller,
+    enforcement: Enforcement,
+) -> Result<Option<InodeId>, OpError> {
     if txn.cluster().feature_level < level::QUOTAS {
         return Ok(None);
     }
     let mut changes = collect(txn)?;
     links::update(txn, &mut changes)?;
     snapshot::guard::check(txn, &changes)?;
-    usage::update(txn, &changes, enforcement)
+    usage::update(txn, caller, &changes, enforcement)
 }
 
 /// Leaves the homes to [`links::update`].

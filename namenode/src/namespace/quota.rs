@@ -15,7 +15,7 @@ use cairn_protocol::{ErrorCode, level};
 use super::error::OpError;
 use super::pass::TreeChanges;
 use super::usage::{self, Ancestors, Deltas};
-use super::{inode, path, tree, upload};
+use super::{inode, path, scope, tree, upload};
 use crate::store::quota::QuotaRecord;
 use crate::store::records::InodeRecord;
 use crate::store::{self, Read, StoreError, Txn};
@@ -304,11 +304,19 @@ pub(super) fn delegation_to_recall(
 /// Fails if one of these directories has grown beyond a limit. Its totals include the growth.
 pub(super) fn check_growth(
     txn: &Txn,
+    caller: &Caller,
     growth: &Deltas,
     enforcement: Enforcement,
 ) -> Result<(), OpError> {
     for (&id, growth) in growth {
-        check(txn, id, store::usage::get(txn, id)?, growth, enforcement)?;
+        check(
+            txn,
+            caller,
+            id,
+            store::usage::get(txn, id)?,
+            growth,
+            enforcement,
+        )?;
     }
     Ok(())
 }
@@ -317,6 +325,7 @@ pub(super) fn check_growth(
 /// into its directory whenever it grows.
 pub(super) fn check_unnamed(
     txn: &Txn,
+    caller: &Caller,
     changes: &TreeChanges,
     enforcement: Enforcement,
 ) -> Result<(), OpError> {
@@ -340,7 +349,7 @@ pub(super) fn check_unnamed(
                     _ => store::usage::get(txn, id)?,
                 };
                 totals += contents;
-                check(txn, id, totals, &contents, enforcement)?;
+                check(txn, caller, id, totals, &contents, enforcement)?;
             }
         }
     }
@@ -349,7 +358,7 @@ pub(super) fn check_unnamed(
 
 /// The parts of an upload are charged to its bucket. Like a file without a name, it must still fit
 /// into the directory of its key whenever it grows.
-pub(super) fn check_uploads(txn: &Txn, deltas: &Deltas) -> Result<(), OpError> {
+pub(super) fn check_uploads(txn: &Txn, caller: &Caller, deltas: &Deltas) -> Result<(), OpError> {
     if txn.cluster().feature_level < level::V0_6 {
         return Ok(());
     }
@@ -368,7 +377,7 @@ pub(super) fn check_uploads(txn: &Txn, deltas: &Deltas) -> Result<(), OpError> {
         {
             let mut totals = store::usage::get(txn, id)?;
             totals += parts;
-            check(txn, id, totals, &parts, Enforcement::Strict)?;
+            check(txn, caller, id, totals, &parts, Enforcement::Strict)?;
         }
     }
     Ok(())
@@ -377,6 +386,7 @@ pub(super) fn check_uploads(txn: &Txn, deltas: &Deltas) -> Result<(), OpError> {
 /// Fails if a directory has been moved to where the quota for each child is too small for it.
 pub(super) fn check_arrivals(
     txn: &Txn,
+    caller: &Caller,
     changes: &TreeChanges,
     enforcement: Enforcement,
 ) -> Result<(), OpError> {
@@ -397,7 +407,7 @@ pub(super) fn check_arrivals(
             space: own.space.map_or(totals.space, |_| 0),
             ..Totals::default()
         };
-        check(txn, change.id, totals, &growth, enforcement)?;
+        check(txn, caller, change.id, totals, &growth, enforcement)?;
     }
     Ok(())
 }
@@ -405,11 +415,19 @@ pub(super) fn check_arrivals(
 /// Fails if a directory is beyond a limit.
 pub(super) fn check_totals(read: &impl Read, id: InodeId) -> Result<(), OpError> {
     let totals = store::usage::get(read, id)?;
-    check(read, id, totals, &totals, Enforcement::Strict)
+    check(
+        read,
+        &Caller::default(),
+        id,
+        totals,
+        &totals,
+        Enforcement::Strict,
+    )
 }
 
 fn check(
     read: &impl Read,
+    caller: &Caller,
     id: InodeId,
     totals: Totals,
     growth: &Totals,
@@ -444,7 +462,7 @@ fn check(
         if let Some(limit) =
             limit.filter(|limit| growth > 0 && used > limit.saturating_add(overdraft))
         {
-            let directory = describe_limited(read, id, which)?;
+            let directory = describe_limited(read, caller, id, which)?;
             let message =
                 format!("{which} of {directory} is {limit} {unit}, and this needs {used}");
             return Err(OpError::new(ErrorCode::QuotaExceeded, message));
@@ -453,8 +471,18 @@ fn check(
     Ok(())
 }
 
-/// Names the directory on which one of the limits of `id` was set.
-fn describe_limited(read: &impl Read, id: InodeId, which: &str) -> Result<String, StoreError> {
+/// Names the directory on which one of the limits of `id` was set. A hard link or a rename can put
+/// its path outside the caller's scope, and then only the inode number is shown.
+fn describe_limited(
+    read: &impl Read,
+    caller: &Caller,
+    id: InodeId,
+    which: &str,
+) -> Result<String, StoreError> {
+    let describe = |id, set_as: &[u8]| match scope::shows(caller, set_as) {
+        true => describe(read, id, set_as),
+        false => describe(read, id, b""),
+    };
     let own = store::quota::QUOTAS.get(read, id)?.unwrap_or_default();
     let limit = if which == NAME_QUOTA {
         own.quota.names
@@ -463,10 +491,10 @@ fn describe_limited(read: &impl Read, id: InodeId, which: &str) -> Result<String
     };
     match store::inode::get(read, id)?.filter(|_| limit.is_none()) {
         Some(child) => {
-            let parent = describe(read, InodeId(child.parent), &of_parent(read, id)?.path)?;
+            let parent = describe(InodeId(child.parent), &of_parent(read, id)?.path)?;
             Ok(format!("each directory in {parent}"))
         }
-        None => describe(read, id, &own.path),
+        None => describe(id, &own.path),
     }
 }
 

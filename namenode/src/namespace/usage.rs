@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 
 use cairn_protocol::ids::InodeId;
+use cairn_protocol::messages::common::Caller;
 use cairn_protocol::messages::common::InodeKind;
 use cairn_protocol::messages::quota::Totals;
 
@@ -133,6 +134,7 @@ impl Ancestors {
 /// delegation is to be recalled because a quota above it is almost used up.
 pub(super) fn update(
     txn: &mut Txn,
+    caller: &Caller,
     changes: &TreeChanges,
     enforcement: Enforcement,
 ) -> Result<Option<InodeId>, OpError> {
@@ -182,10 +184,10 @@ pub(super) fn update(
     if !has_quotas {
         return Ok(None);
     }
-    quota::check_growth(txn, &growth, enforcement)?;
-    quota::check_unnamed(txn, changes, enforcement)?;
-    quota::check_arrivals(txn, changes, enforcement)?;
-    quota::check_uploads(txn, &deltas)?;
+    quota::check_growth(txn, caller, &growth, enforcement)?;
+    quota::check_unnamed(txn, caller, changes, enforcement)?;
+    quota::check_arrivals(txn, caller, changes, enforcement)?;
+    quota::check_uploads(txn, caller, &deltas)?;
     Ok(quota::delegation_to_recall(
         txn,
         &deltas,

@@ -261,3 +261,33 @@ fn a_quota_for_each_child_writes_no_record_of_a_child() {
         Err(ErrorCode::QuotaExceeded)
     );
 }
+
+#[test]
+fn a_quota_error_shows_no_path_outside_the_scope() {
+    let mut world = upgraded();
+    let set = SetQuota {
+        location: Location::path("/a/inx"),
+        names: Some(LimitChange { limit: Some(2) }),
+        ..SetQuota::default()
+    };
+    world
+        .change(&user(0), OperationKind::SetQuota(set))
+        .unwrap();
+    let refusal = |world: &mut World, caller: &Caller, path: &str| {
+        let outcome = world.outcome(caller, world::mkdir(path, 0o755));
+        assert_eq!(outcome.code, ErrorCode::QuotaExceeded as u32);
+        outcome.message
+    };
+    assert!(refusal(&mut world, &scoped("/a/inx"), "/a/inx/new").contains("/a/inx"));
+    let rename = Rename {
+        source: Location::path("/a/inx"),
+        target: Location::path("/a/in/moved"),
+        mode: RenameMode::NoReplace as i32,
+    };
+    world
+        .change(&user(0), OperationKind::Rename(rename))
+        .unwrap();
+    assert!(refusal(&mut world, &user(0), "/a/in/moved/new").contains("/a/inx"));
+    let message = refusal(&mut world, &scoped("/a/in"), "/a/in/moved/new");
+    assert!(!message.contains("inx"), "{message}");
+}
