@@ -5,6 +5,7 @@ import gzip
 import subprocess
 import sys
 import textwrap
+import zlib
 
 import cairnfs
 import pyarrow
@@ -30,7 +31,6 @@ LEFT_OPEN = {
     "wrapped": "f = io.TextIOWrapper(fs.open(path, 'wb')); print('new', file=f)",
     "in a module": "sys.f = fs.open(path, 'w'); print('new', file=sys.f)",
     "gzip": "f = fs.open(path, 'w', compression='gzip'); print('new', file=f)",
-    # Python's own `gzip.open` does not finish any file at exit, not even a local one.
     "bz2.open": "f = bz2.open(fs.open(path, 'wb'), 'wb'); f.write(b'new\\n')",
     "logging": "logging.basicConfig(stream=fs.open(path, 'w'), format='%(msg)s'); logging.error('new')",
     "beside a thread": "f = fs.open(path, 'w'); print('new', file=f, flush=True); daemon()",
@@ -51,6 +51,20 @@ def test_a_file_that_is_left_open_is_stored(fs, top, kind):
     [content] = fs.read_files(fs.ls(top))
     decompress = {"gzip": gzip.decompress, "bz2.open": bz2.decompress}.get(kind, bytes)
     assert decompress(content) == b"new\n"
+
+
+def test_a_gzip_file_that_is_left_open_ends_as_a_local_one(fs, top, tmp_path):
+    """Python may fail to write the trailer at exit. The flushed bytes must be there."""
+    program = "f = gzip.open({}(path, 'wb'), 'wb'); f.write(b'new\\n'); f.flush()"
+
+    def unpack(content):
+        stream = zlib.decompressobj(wbits=31)
+        return stream.decompress(content), stream.eof
+
+    run(program.format("open"), tmp_path / "f")
+    assert run(program.format("fs.open"), f"{top}/f").returncode == 0
+    stored = unpack(fs.cat(f"{top}/f"))
+    assert stored == unpack((tmp_path / "f").read_bytes()) and stored[0] == b"new\n"
 
 
 @pytest.mark.parametrize("kind", LEFT_OPEN)
