@@ -267,7 +267,8 @@ fn a_quota_error_shows_no_path_outside_the_scope() {
     let mut world = upgraded();
     let set = SetQuota {
         location: Location::path("/a/inx"),
-        names: Some(LimitChange { limit: Some(2) }),
+        // The directory itself counts, so no new name fits, whether or not the totals are settled.
+        names: Some(LimitChange { limit: Some(1) }),
         ..SetQuota::default()
     };
     world
