@@ -1,7 +1,6 @@
 //! Takes, lists, renames and deletes snapshots. They are read like any other files, under
 //! `DIRECTORY/.snapshot/NAME`.
 
-use cairn_protocol::Method;
 use cairn_protocol::messages::admin::AdminReply;
 use cairn_protocol::messages::operation::OperationKind;
 use cairn_protocol::messages::query::{QueryKind, QueryResult};
@@ -9,40 +8,41 @@ use cairn_protocol::messages::snapshot::{
     ChangeSnapshots, FlushedRequest, ListSnapshots, ListSnapshottable, RenameSnapshot,
     SnapshotAction, SnapshotListing, SnapshotSchedule, SnapshottableDirectory,
 };
+use cairn_protocol::{ErrorCode, Method};
 
 use super::FileSystem;
 use crate::error::{Error, Result, Subject};
 use crate::path::Place;
 
+/// The leader waits two seconds for each flush, and a busy mount may need longer.
+const FLUSH_ATTEMPTS: usize = 4;
+
 #[cfg(feature = "internal")]
 impl super::internal::Internal<'_> {
-    /// Takes a snapshot as [`FileSystem::create_snapshot`] does. Returns why it may lack files that a
-    /// mount has closed, if it may.
+    /// Takes a snapshot even if a mount has not flushed its closed files.
+    pub async fn create_unchecked_snapshot(
+        self,
+        directory: impl Into<Place>,
+        name: impl Into<Vec<u8>>,
+    ) -> Result<()> {
+        let action = SnapshotAction::Create(name.into());
+        self.0.change_snapshots(directory.into(), action).await
+    }
+
+    /// Takes a snapshot in any case. Returns why it may lack files that a mount has closed, if it may.
     pub async fn create_checked_snapshot(
         self,
         directory: impl Into<Place>,
         name: impl Into<Vec<u8>>,
     ) -> Result<Option<String>> {
-        /// The leader waits two seconds for each flush, and a busy mount may need longer.
-        const FLUSH_ATTEMPTS: usize = 4;
-        let (directory, action) = (directory.into(), SnapshotAction::Create(name.into()));
-        let mut cause = None;
-        for _ in 0..FLUSH_ATTEMPTS {
-            match self
-                .0
-                .send_snapshot_change(directory.clone(), action.clone(), true)
-                .await
-            {
-                Err(Error::Refused { failure, .. })
-                    if failure.code == cairn_protocol::ErrorCode::WouldBlock =>
-                {
-                    cause = Some(failure.message);
-                }
-                taken => return taken.map(|()| None),
+        let (directory, name) = (directory.into(), name.into());
+        match self.0.create_snapshot(directory.clone(), &*name).await {
+            Err(Error::Refused { failure, .. }) if failure.code == ErrorCode::WouldBlock => {
+                self.create_unchecked_snapshot(directory, name).await?;
+                Ok(Some(failure.message))
             }
+            taken => taken.map(|()| None),
         }
-        self.0.change_snapshots(directory, action).await?;
-        Ok(cause)
     }
 }
 
@@ -65,7 +65,7 @@ impl FileSystem {
             .await
     }
 
-    /// Takes a snapshot of everything that is committed below a directory. When this returns, its data is on disk.
+    /// Takes a snapshot of everything that is committed or closed below a directory. When this returns, its data is on disk.
     ///
     /// ```no_run
     /// # async fn example(fs: cairn_client::FileSystem) -> Result<(), cairn_client::Error> {
@@ -78,14 +78,21 @@ impl FileSystem {
     ///
     /// # Errors
     /// `PreconditionFailed` if snapshots are not allowed there, `AlreadyExists` if the name is taken, and `TooLarge` at the limit
-    /// of the directory or the cluster.
+    /// of the directory or the cluster. `WouldBlock` if a mount that does not respond may hold closed files there.
     pub async fn create_snapshot(
         &self,
         directory: impl Into<Place>,
         name: impl Into<Vec<u8>>,
     ) -> Result<()> {
-        self.change_snapshots(directory.into(), SnapshotAction::Create(name.into()))
-            .await
+        let (directory, action) = (directory.into(), SnapshotAction::Create(name.into()));
+        let attempt = || self.send_snapshot_change(directory.clone(), action.clone(), true);
+        for _ in 1..FLUSH_ATTEMPTS {
+            match attempt().await {
+                Err(error) if error.code() == ErrorCode::WouldBlock => {}
+                taken => return taken,
+            }
+        }
+        attempt().await
     }
 
     /// Renames a snapshot. If a schedule took it, the schedule no longer deletes it.

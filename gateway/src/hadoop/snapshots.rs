@@ -89,7 +89,9 @@ impl User {
             (ErrorCode::PreconditionFailed, _) => refusal(format!(
                 "Directory is not a snapshottable directory: {text}"
             )),
-            (ErrorCode::TooLarge, _) => refusal(format!("Failed to add snapshot: {error}")),
+            (ErrorCode::TooLarge | ErrorCode::WouldBlock, _) => {
+                refusal(format!("Failed to add snapshot: {error}"))
+            }
             (ErrorCode::InvalidArgument, _) => Refusal::new(
                 Exception::InvalidPath,
                 format!("Invalid snapshot name: {error}"),

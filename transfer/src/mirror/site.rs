@@ -168,8 +168,10 @@ impl Site {
         Ok(all)
     }
 
+    /// A silent mount must not stop the mirror. A later round copies its files, and a switch waits for them.
     pub(super) async fn take_snapshot(&self, name: &str) -> Result<()> {
-        self.check(self.fs.create_snapshot(self.directory, name).await)
+        let fs = self.fs.internal();
+        self.check(fs.create_unchecked_snapshot(self.directory, name).await)
     }
 
     /// Leaves those that a backup job uses. A later round deletes them.

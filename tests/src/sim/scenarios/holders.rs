@@ -476,7 +476,10 @@ pub(super) fn snapshots_of_a_silent_holder(stage: &mut Stage) -> anyhow::Result<
         let mut taken = Vec::new();
         for snapshot in ["a", "b", "c"] {
             let look = batches.states.borrow().look();
-            fs.create_snapshot(ROOT, snapshot).await?;
+            // This holder confirms no flush.
+            fs.internal()
+                .create_unchecked_snapshot(ROOT, snapshot)
+                .await?;
             let found = names(snapshot).await?;
             batches
                 .states

@@ -565,6 +565,10 @@ def a_silent_mount_makes_a_snapshot_of_its_files_incomplete():
     # This ends the delegation, but the mount keeps its changes.
     dfs("touch /data/job/new")
     dfs.refused("taken, but incomplete", "--user daemon snapshot create /data now")
+    url = f"http://127.0.0.1:{dfs.http}/webhdfs/v1/data?op=CREATESNAPSHOT&snapshotname=hadoop&user.name=root"
+    refusal = run("curl", "-sS", "--noproxy", "*", "-X", "PUT", url).stdout
+    assert "SnapshotException" in refusal and "does not respond" in refusal, refusal
+    assert "hadoop" not in dfs.snapshots("data")
     dfs.refused("the partial backup", f"backup run nightly /data {ON_TAPE}")
     assert len(list(TAPE.glob("*.tar"))) == 1
     dfs(f"backup run other /other {ON_TAPE}")
