@@ -1,4 +1,5 @@
-//! Passes the buffered content of a new file to a mount, which commits it with the file's creation.
+//! Passes the buffered content of a new or emptied file to a mount, which commits it with the
+//! file's creation or truncation.
 
 use bytes::Bytes;
 

@@ -271,6 +271,9 @@ impl MountedFs {
     /// locally.
     async fn truncate_locally(&self, inode: InodeId) -> Outcome<Option<Attributes>> {
         self.check_locks(inode).await?;
+        if !self.write_behind.is_held(inode) {
+            self.write_behind.wait_for_group().await;
+        }
         let (Some(before), Some(file)) = (self.own_attributes(inode), self.inodes.file(inode))
         else {
             return Ok(None);
@@ -278,14 +281,14 @@ impl MountedFs {
         if before.mode & SET_IDS != 0 {
             return Ok(None);
         }
-        if before.size == 0 {
+        if before.size == 0 && !self.write_behind.needs_hold(inode) {
             return self.set_attributes_locally(inode, &modified_now()).await;
         }
         let _flush = file.is_dirty().then(|| self.write_behind.flush_now());
         let mut applied = None;
         let (permit, awaits_content) = (
             self.permit(Publication::NOTHING).await?,
-            self.is_opened_by_caller(inode),
+            before.size > 0 && self.is_opened_by_caller(inode),
         );
         let truncated = file.truncate_deferred(|| {
             applied = self.write_behind.truncate(permit, inode, awaits_content);

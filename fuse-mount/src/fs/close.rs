@@ -132,7 +132,7 @@ impl MountedFs {
         }
     }
 
-    /// Moves the data of a new file to the journal. Returns false if the close must commit it.
+    /// Moves the data of a new or emptied file to the journal. Returns false if the close must commit it.
     fn close_early(&self, inode: InodeId) -> bool {
         // The close must report a write-back error.
         let Some(file) = self.inodes.file(inode).filter(|it| it.losses() == 0) else {
@@ -142,7 +142,7 @@ impl MountedFs {
         if !file.is_dirty() {
             return log.is_exclusive(inode);
         }
-        if !log.is_journaling() || !log.is_bare(inode) {
+        if !log.is_held(inode) {
             return false;
         }
         let journal = |bytes, size| {

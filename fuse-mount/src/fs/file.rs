@@ -41,7 +41,7 @@ impl MountedFs {
         {
             self.attach_custodian(inode);
             self.close_if_gone(inode, true).await?;
-            if !self.write_behind.is_bare(inode) {
+            if !self.write_behind.is_new(inode) {
                 // The kernel may still cache what another client wrote before the delegation.
                 let reached = self.catch_up().await;
                 self.prepare_kernel(&self.own_attributes(inode).unwrap_or(own), reached)

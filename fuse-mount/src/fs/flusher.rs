@@ -18,7 +18,7 @@ use super::MountedFs;
 use super::PAUSE;
 use super::delegations::session_over;
 use crate::errno::{Outcome, to_errno};
-use crate::journal::format::Owner;
+use crate::journal::format::{Owner, Version};
 use crate::journal::store::JournalStore;
 use crate::journal::writer::JournalWriter;
 use crate::ledger::{Fence, FlushError, Ledger};
@@ -129,8 +129,9 @@ impl MountedFs {
             mountpoint: mountpoint.as_os_str().as_encoded_bytes().to_vec(),
             ..Owner::default()
         };
-        self.write_behind
-            .set_journal(JournalWriter::new(store.create_journal(owner)?));
+        let journal =
+            store.create_journal(Version::for_level(self.client.feature_level()), owner)?;
+        self.write_behind.set_journal(JournalWriter::new(journal));
         Ok(())
     }
 
@@ -245,7 +246,7 @@ impl MountedFs {
             for inode in done
                 .iter()
                 .filter(|it| it.has_conflict)
-                .filter_map(PendingOp::truncated)
+                .filter_map(|it| it.entry.truncated())
             {
                 if self.inodes.file(inode).is_some() {
                     self.ledger.fence(inode, Fence::UntilRewritten);

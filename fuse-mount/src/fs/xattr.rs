@@ -20,7 +20,7 @@ use crate::caller::Requester;
 use crate::coherence::invalidate::Invalidation;
 use crate::errno::{Errno, Outcome, to_errno};
 use crate::ledger::Publication;
-use crate::write_behind::Acls;
+use crate::write_behind::{Acls, LocalChange, is_user_xattr};
 
 const SELINUX_LABEL: &[u8] = b"security.selinux";
 
@@ -78,9 +78,11 @@ impl MountedFs {
             let found = as_xattrs(acls).find(|(known, _)| *known == name);
             return found.map(|(_, value)| value.into()).ok_or(Errno::ENODATA);
         }
+        if let Some(mut known) = self.write_behind.xattrs(inode) {
+            return known.remove(name).ok_or(Errno::ENODATA);
+        }
         // The cluster computes some attributes, and refuses some names.
-        let is_stored = name.len() > b"user.".len() && name.starts_with(b"user.");
-        if self.write_behind.is_bare(inode) || (is_stored && self.is_shared_and_bare(inode)) {
+        if is_user_xattr(name) && self.is_shared_and_bare(inode) {
             return Err(Errno::ENODATA);
         }
         let value = self.client.get_xattr(inode, name, false).await;
@@ -108,10 +110,11 @@ impl MountedFs {
 
     /// Returns the names that this user may see, each terminated by a NUL.
     pub async fn list_xattrs(&self, uid: u32, inode: InodeId) -> Outcome<Vec<u8>> {
-        let names = if self.write_behind.is_bare(inode)
+        let names = if let Some(known) = self.write_behind.xattrs(inode)
             && let Some(acls) = self.write_behind.acls(inode)
         {
-            as_xattrs(acls).map(|(name, _)| name.to_vec()).collect()
+            let acls = as_xattrs(acls).map(|(name, _)| name.to_vec());
+            acls.chain(known.into_keys()).collect()
         } else if self.is_shared_and_bare(inode) {
             Vec::new()
         } else {
@@ -150,6 +153,20 @@ impl MountedFs {
                 .invalidate_soon(Invalidation::Attributes { inode });
             return Ok(());
         }
+        if self.write_behind.is_new(inode) && self.is_local(inode, true).await? {
+            let permit = self.permit(Publication::NOTHING).await?;
+            match self
+                .write_behind
+                .set_xattr(permit, inode, (name, value), mode)
+            {
+                LocalChange::Done(_, receipt) => {
+                    self.note_local_change(inode, None);
+                    return self.acknowledge_change(inode, receipt).await;
+                }
+                LocalChange::Refused(errno) => return Err(errno),
+                LocalChange::Busy | LocalChange::NotLocal => {}
+            }
+        }
         let clearance = self.prepare_xattr(inode, name).await?;
         if !is_acl(name) {
             let set = self.client.set_xattr(inode, name, value, mode, false);
@@ -183,7 +200,7 @@ impl MountedFs {
         let attributes = self.own_attributes(inode)?;
         let may = who.uid == 0 || who.uid == attributes.uid;
         let is_plain = may
-            && self.write_behind.is_bare(inode)
+            && self.write_behind.is_new(inode)
             && !attributes.has_acl
             && attributes.mode & 0o7000 == 0;
         is_plain.then(|| NewAttributes {

@@ -142,6 +142,10 @@ impl ConflictReport {
 }
 
 fn relative(place: &Location, inode: u64) -> PathBuf {
-    let name = recovery_place(place, inode).path;
+    // A rewrite knows only the number of its file.
+    let name = match place.path.is_empty() {
+        true => b"new-content".to_vec(),
+        false => recovery_place(place, inode).path,
+    };
     Path::new(&place.inode.to_string()).join(OsStr::from_bytes(&name))
 }

@@ -9,17 +9,48 @@ use std::io;
 
 use bytes::{Buf, Bytes};
 use cairn_protocol::checksum::crc32c;
+use cairn_protocol::ids::InodeId;
+use cairn_protocol::level;
 use cairn_protocol::messages::journal::JournalStep;
-use cairn_protocol::messages::operation::Step;
+use cairn_protocol::messages::operation::{OperationKind, Step};
 use cairn_protocol::messages::trash::DeletionOrigin;
 use prost::Message;
 use prost::encoding::message;
 
-/// The magic and the version.
-pub(super) const PREAMBLE: &[u8; 8] = b"CAIRNJL\x01";
 const HEADER_BYTES: usize = 8;
 /// A fatal signal interrupts a write only at a multiple of this.
 const PAGE_BYTES: usize = 4096;
+
+/// What a journal may hold. A release refuses a version that it does not know.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Version {
+    V1,
+    /// Adds the content of rewritten files, and extended attributes.
+    V2,
+}
+
+impl Version {
+    /// The newest one whose late steps a cluster at this feature level can judge.
+    pub(crate) fn for_level(feature_level: u32) -> Self {
+        match feature_level >= level::V0_6 {
+            true => Self::V2,
+            false => Self::V1,
+        }
+    }
+
+    /// The magic and the version.
+    pub(super) fn preamble(self) -> &'static [u8; 8] {
+        match self {
+            Self::V1 => b"CAIRNJL\x01",
+            Self::V2 => b"CAIRNJL\x02",
+        }
+    }
+
+    fn of(file: &[u8]) -> Option<Self> {
+        let mut known = [Self::V1, Self::V2].into_iter();
+        known.find(|it| file.starts_with(it.preamble()))
+    }
+}
 
 /// Whose operations a journal holds.
 #[derive(Clone, PartialEq, Message)]
@@ -65,17 +96,17 @@ pub(crate) struct Entry {
     pub(crate) expected: JournalStep,
     #[prost(message, optional, tag = "3")]
     pub(crate) origin: Option<DeletionOrigin>,
-    /// A batch may end before this entry without separating a creation from its content.
+    /// A batch may end before this entry without separating content from its creation or truncation.
     #[prost(bool, tag = "4")]
     pub(crate) starts_group: bool,
-    /// The step creates a file that is open, so content may follow.
+    /// The step creates or empties a file that is open, so content may follow.
     #[prost(bool, tag = "5")]
     pub(crate) opens: bool,
-    /// Set by the close of a new file, whose step sets the modification time.
+    /// Set by the close of such a file, whose step sets the modification time.
     #[prost(message, optional, tag = "6")]
     pub(crate) content: Option<Content>,
-    /// The step empties a file for the program that has it open. A replay applies it only if an
-    /// empty `SetAttributes` follows, which says that the program closed the file empty.
+    /// The step empties a file for the program that has it open. A replay applies it only if
+    /// content follows, or an empty `SetAttributes`, which says that the program closed the file empty.
     #[prost(bool, tag = "7")]
     pub(crate) awaits_content: bool,
 }
@@ -85,12 +116,25 @@ impl Entry {
         self.expected.position != 0
     }
 
+    /// The file that it empties.
+    pub(crate) fn truncated(&self) -> Option<InodeId> {
+        match &self.step.operation.kind {
+            Some(OperationKind::Truncate(it)) => Some(InodeId(it.location.inode)),
+            _ => None,
+        }
+    }
+
+    /// The inode that it creates or empties; 0 for none.
+    pub(crate) fn empty_inode(&self) -> InodeId {
+        self.truncated().unwrap_or(InodeId(self.step.inode))
+    }
+
     pub(crate) fn content_bytes(&self) -> usize {
         self.content.as_ref().map_or(0, |it| it.bytes.len())
     }
 }
 
-/// All data of a new file.
+/// All data of a new or rewritten file.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Content {
     #[prost(uint64, tag = "1")]
@@ -148,10 +192,10 @@ fn decode(file: &mut Bytes) -> Option<Record> {
 
 /// Returns the valid prefix of a file, and the rest.
 fn decode_file(mut file: Bytes) -> (Vec<Record>, Bytes) {
-    if !file.starts_with(PREAMBLE) {
+    let Some(version) = Version::of(&file) else {
         return (Vec::new(), file);
-    }
-    file.advance(PREAMBLE.len());
+    };
+    file.advance(version.preamble().len());
     let records = std::iter::from_fn(|| decode(&mut file)).collect();
     (records, file)
 }
@@ -162,9 +206,12 @@ fn is_partial(rest: &[u8]) -> bool {
         .is_none_or(|mut it| it.get_u32_le() as usize > rest.len() - HEADER_BYTES)
 }
 
-pub(super) fn decode_owner(file: Bytes) -> io::Result<Owner> {
+pub(super) fn decode_owner(file: Bytes) -> io::Result<(Version, Owner)> {
+    let version = Version::of(&file);
     let owner = decode_file(file).0.pop().and_then(|it| it.owner);
-    owner.ok_or_else(|| io::Error::other("it is damaged, or a newer version of dfs wrote it"))
+    version
+        .zip(owner)
+        .ok_or_else(|| io::Error::other("it is damaged, or a newer version of dfs wrote it"))
 }
 
 /// The operations of a journal that may be uncommitted.

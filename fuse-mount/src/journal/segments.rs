@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use cairn_daemon::disk::{Caching, DiskFile, OpenMode};
 
-use super::format::{self, Checkpoint, Field, PREAMBLE};
+use super::format::{self, Checkpoint, Field};
 use super::store::{Journal, SEGMENT_EXTENSION};
 
 /// A new segment begins beyond this size.
@@ -55,7 +55,7 @@ impl Segments {
             ..state
         };
         let mut checkpoint = if *length == 0 {
-            PREAMBLE.to_vec()
+            journal.version.preamble().to_vec()
         } else {
             Vec::new()
         };

@@ -15,7 +15,7 @@ use cairn_daemon::Clock;
 use cairn_daemon::disk::{Caching, Disk, OpenMode, RealDisk, read_file};
 use cairn_protocol::checksum::crc32c;
 
-use super::format::{self, Backlog, Field, Owner, PREAMBLE};
+use super::format::{self, Backlog, Field, Owner, Version};
 use super::links;
 
 const STORE_PREFIX: &str = "cairn-journal-";
@@ -232,16 +232,20 @@ impl JournalStore {
     }
 
     fn open_journal(&self, name: &str) -> io::Result<Journal> {
+        let directory = self.open_directory(name)?;
+        let (version, owner) =
+            format::decode_owner(self.read(&self.locate(name).join("owner"))?.into())?;
         Ok(Journal {
-            directory: self.open_directory(name)?,
-            owner: format::decode_owner(self.read(&self.locate(name).join("owner"))?.into())?,
+            directory,
+            version,
+            owner,
             store: self.clone(),
             name: name.to_owned(),
         })
     }
 
     /// Creates an empty journal, and locks it.
-    pub(crate) fn create_journal(&self, mut owner: Owner) -> io::Result<Journal> {
+    pub(crate) fn create_journal(&self, version: Version, mut owner: Owner) -> io::Result<Journal> {
         let disk = self.writable()?;
         owner.boot.clone_from(&self.boot);
         let name = format!("{}-{}", Clock::system().now_ns(), std::process::id());
@@ -252,7 +256,7 @@ impl JournalStore {
             let found = directory.metadata()?;
             (owner.device, owner.inode) = (found.dev(), found.ino());
         }
-        let mut bytes = PREAMBLE.to_vec();
+        let mut bytes = version.preamble().to_vec();
         format::encode(Field::Owner, &owner, &mut bytes);
         let file = disk.open(
             &self.locate(&name).join("owner"),
@@ -267,6 +271,7 @@ impl JournalStore {
             store: self.clone(),
             name,
             directory,
+            version,
             owner,
         })
     }
@@ -279,6 +284,7 @@ pub struct Journal {
     pub(super) name: String,
     /// Carries the lock.
     directory: Option<File>,
+    pub(crate) version: Version,
     pub(crate) owner: Owner,
 }
 

@@ -11,7 +11,7 @@ use proptest::prelude::{ProptestConfig, any, proptest};
 use tempfile::TempDir;
 
 use super::conflicts::recovery_place;
-use super::format::{self, Backlog, Checkpoint, Content, Entry, Field, Owner, PREAMBLE};
+use super::format::{self, Backlog, Checkpoint, Content, Entry, Field, Owner, Version};
 use super::segments::SEGMENT_BYTES;
 use super::store::JournalStore;
 use super::writer::JournalWriter;
@@ -19,7 +19,7 @@ use super::writer::JournalWriter;
 fn writer() -> (TempDir, Arc<JournalWriter>) {
     let parent = TempDir::new().unwrap();
     let store = JournalStore::create(parent.path()).unwrap();
-    let writer = JournalWriter::new(store.create_journal(Owner::default()).unwrap());
+    let writer = JournalWriter::new(store.create_journal(Version::V2, Owner::default()).unwrap());
     writer.begin(7, 1);
     (parent, writer)
 }
@@ -37,9 +37,9 @@ fn entry(bytes: impl Into<Bytes>) -> Entry {
 
 /// A segment, its entries, and the offsets at which its preamble, its checkpoint and each entry end.
 fn segment(contents: Vec<Vec<u8>>) -> (Vec<u8>, Vec<Entry>, Vec<usize>) {
-    let mut file = PREAMBLE.to_vec();
+    let mut file = Version::V1.preamble().to_vec();
     format::encode(Field::Checkpoint, &Checkpoint::default(), &mut file);
-    let mut ends = vec![PREAMBLE.len(), file.len()];
+    let mut ends = vec![Version::V1.preamble().len(), file.len()];
     let mut entries: Vec<_> = contents.into_iter().map(entry).collect();
     for (position, entry) in (1..).zip(&mut entries) {
         entry.expected.position = position;
@@ -77,7 +77,7 @@ proptest! {
     #[test]
     fn garbage_and_zeros_yield_no_entry(garbage in vec(any::<u8>(), 1..200)) {
         for tail in [vec![0; garbage.len()], garbage] {
-            let file = Bytes::from([&PREAMBLE[..], &tail].concat());
+            let file = Bytes::from([&Version::V1.preamble()[..], &tail].concat());
             assert!(format::decode_owner(file.clone()).is_err());
             let found = Backlog::decode([file], false);
             assert!(found.is_damaged && found.entries.is_empty());
@@ -109,6 +109,24 @@ proptest! {
 fn the_format_has_these_bytes() {
     let (file, ..) = segment(vec![b"x".to_vec()]);
     assert_eq!(file, b"CAIRNJL\x01&\x1d&\x94\x02\0\0\0\x12\0\x9b\x8d\xfa\x10\x0f\0\0\0\x1a\r\n\x02\n\0\x12\x02\x08\x012\x03\"\x01x");
+}
+
+#[test]
+fn every_file_names_the_version_and_an_unknown_one_is_refused() {
+    let (parent, writer) = writer();
+    writer.append(&mut entry("data"));
+    writer.take_turn().unwrap().write();
+    let path = writer.journal().path();
+    for file in fs::read_dir(&path).unwrap() {
+        let bytes = fs::read(file.unwrap().path()).unwrap();
+        assert!(bytes.starts_with(b"CAIRNJL\x02"));
+    }
+    let mut owner = fs::read(path.join("owner")).unwrap();
+    owner[7] = 3;
+    fs::write(path.join("owner"), owner).unwrap();
+    let store = JournalStore::open(parent.path()).unwrap();
+    let refusal = store.journals().unwrap().remove(0).unwrap_err();
+    assert!(refusal.to_string().contains("a newer version"));
 }
 
 #[test]

@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, VecDeque};
 
 use cairn_client::Upload;
 use cairn_protocol::ids::InodeId;
+use cairn_protocol::messages::common::{InodeKind, Location};
 use cairn_protocol::messages::journal::JournalBatch;
-use cairn_protocol::messages::operation::{OperationKind, Step};
+use cairn_protocol::messages::operation::{Create, IfExists, OperationKind, Step};
 use cairn_protocol::messages::trash::DeletionOrigin;
 
 use tokio::sync::oneshot;
@@ -48,14 +49,6 @@ impl PendingOp {
         }
     }
 
-    /// The file that it empties.
-    pub(crate) fn truncated(&self) -> Option<InodeId> {
-        match &self.entry.step.operation.kind {
-            Some(OperationKind::Truncate(it)) => Some(InodeId(it.location.inode)),
-            _ => None,
-        }
-    }
-
     /// The inodes that it creates or changes.
     pub(crate) fn inodes(&self) -> impl Iterator<Item = InodeId> + use<> {
         let Entry { step, expected, .. } = &self.entry;
@@ -69,7 +62,8 @@ impl PendingOp {
     }
 }
 
-/// Takes whole groups from the first `ready` operations, and moves each content to its creation.
+/// Takes whole groups from the first `ready` operations, and moves each content to the creation or
+/// truncation that precedes it.
 pub(super) fn take(queue: &mut VecDeque<PendingOp>, ready: usize) -> Vec<PendingOp> {
     let (mut count, mut bytes) = (0, 0);
     for end in 1..=ready {
@@ -82,12 +76,12 @@ pub(super) fn take(queue: &mut VecDeque<PendingOp>, ready: usize) -> Vec<Pending
         }
     }
     let mut batch: Vec<_> = queue.drain(..count).collect();
-    // A replay can meet content without its creation. Both are then committed already.
+    // A replay can meet content without that step. Both are then committed already.
     let mut contents = BTreeMap::new();
     for PendingOp { entry, .. } in batch.iter_mut().rev() {
         match entry.content.take() {
             Some(content) => drop(contents.insert(content.inode, content)),
-            None => entry.content = contents.remove(&entry.step.inode),
+            None => entry.content = contents.remove(&entry.empty_inode().0),
         }
     }
     batch
@@ -112,13 +106,16 @@ impl Request {
             return;
         }
         let mut step = entry.step.clone();
-        if let (Some(OperationKind::Create(create)), Some(content)) =
-            (&mut step.operation.kind, &entry.content)
-        {
-            create.extents = upload
-                .expect("content is uploaded before it is committed")
-                .extents();
-            create.size = content.size;
+        if let Some(content) = &entry.content {
+            if let Some(file) = entry.truncated() {
+                step.operation = OperationKind::Create(rewrite(file)).into();
+            }
+            if let Some(OperationKind::Create(create)) = &mut step.operation.kind {
+                create.extents = upload
+                    .expect("content is uploaded before it is committed")
+                    .extents();
+                create.size = content.size;
+            }
         }
         if let Some(origin) = entry.origin {
             self.origins
@@ -127,6 +124,16 @@ impl Request {
         }
         self.steps.push(step);
         self.journal.steps.push(entry.expected);
+    }
+}
+
+/// Empties a file and gives it new content in one step, which one position of the journal covers.
+fn rewrite(file: InodeId) -> Create {
+    Create {
+        location: Location::inode(file),
+        kind: InodeKind::File as i32,
+        if_exists: IfExists::Truncate as i32,
+        ..Create::default()
     }
 }
 

@@ -73,7 +73,7 @@ impl State {
             && self.are_assigned([who.uid, who.gid])
     }
 
-    pub(super) fn may_truncate(&self, file: InodeId) -> bool {
+    pub(super) fn may_write(&self, file: InodeId) -> bool {
         self.owned(file)
             .is_some_and(|(actor, it)| self.allows(actor, it, WRITE))
     }

@@ -57,14 +57,7 @@ impl WriteBehind {
         }
         state.set_clock(made.ctime_ns);
         state.note_ids(made.uid, made.gid);
-        let own = ExclusiveInode {
-            attributes: made.clone(),
-            acls: Acls::default(),
-            committed: false,
-            created: 0,
-            directories: Vec::new(),
-            step: 0,
-        };
+        let own = ExclusiveInode::new(made.clone());
         state.own.insert(InodeId(made.inode), own);
         let directory = Directory {
             names,
@@ -270,12 +263,8 @@ impl WriteBehind {
             state.set_clock(attributes.ctime_ns);
             state.covered.insert(inode);
             state.own.entry(inode).or_insert_with(|| ExclusiveInode {
-                attributes: attributes.clone(),
-                acls: Acls::default(),
-                committed: false,
-                created: 0,
                 directories: vec![directory],
-                step: 0,
+                ..ExclusiveInode::new(attributes.clone())
             });
         }
         state.touch();

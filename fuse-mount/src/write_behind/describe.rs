@@ -23,6 +23,7 @@ pub(super) fn parts(step: &Step) -> (&'static str, Option<&Location>, Option<&Lo
         Some(OperationKind::Unlink(it)) => ("remove", &it.location, None),
         Some(OperationKind::Rmdir(it)) => ("remove directory", &it.location, None),
         Some(OperationKind::SetAttributes(it)) => ("set the attributes of", &it.location, None),
+        Some(OperationKind::SetXattr(it)) => ("set an extended attribute of", &it.location, None),
         Some(OperationKind::Commit(it)) => ("write to", &it.location, None),
         Some(OperationKind::Truncate(it)) => ("truncate", &it.location, None),
         Some(OperationKind::Rename(it)) => ("rename", &it.target, Some(&it.source)),

@@ -46,6 +46,7 @@ impl Holdback {
     pub(super) fn for_replay(entries: &[Entry], first_conflict: Option<u64>) -> Self {
         let (mut confirmed, mut unconfirmed) = (BTreeSet::new(), BTreeSet::new());
         for entry in entries.iter().rev() {
+            confirmed.extend(entry.content.as_ref().map(|it| it.inode));
             match &entry.step.operation.kind {
                 Some(OperationKind::SetAttributes(it))
                     if !sets_times(it) && it.mode.or(it.uid).or(it.gid).is_none() =>
@@ -94,14 +95,16 @@ impl Holdback {
         let is_exposed = |directory| follows && !self.hidden.contains(&directory);
         let is_held = match entry.step.operation.kind.as_ref()? {
             OperationKind::SetAttributes(it) if !sets_times(it) => false,
-            OperationKind::SetAttributes(_) | OperationKind::Commit(_)
+            OperationKind::SetAttributes(_)
+            | OperationKind::SetXattr(_)
+            | OperationKind::Commit(_)
                 if self.untruncated.contains(&place) =>
             {
                 return Some(Hold::Rewrite);
             }
-            OperationKind::SetAttributes(_) | OperationKind::Commit(_) => {
-                is_late && !self.is_new(place)
-            }
+            OperationKind::SetAttributes(_)
+            | OperationKind::SetXattr(_)
+            | OperationKind::Commit(_) => is_late && !self.is_new(place),
             OperationKind::Truncate(_) if self.unconfirmed.contains(&position) => {
                 return Some(Hold::Rewrite);
             }

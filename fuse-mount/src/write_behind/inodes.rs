@@ -8,7 +8,9 @@ use cairn_protocol::messages::operation::Truncate;
 use cairn_protocol::messages::operation::{Commit, OperationKind, ReadNote, SetAttributes};
 
 use super::log::entry;
-use super::{Acls, ExclusiveInode, LOCAL_VERSION, LocalCreate, Phase, State, WriteBehind};
+use super::{
+    ContentHistory, ExclusiveInode, LOCAL_VERSION, LocalCreate, Phase, State, WriteBehind,
+};
 use crate::journal::format::Content;
 use crate::ledger::{Permit, Receipt};
 
@@ -39,7 +41,13 @@ impl WriteBehind {
         self.lock().own.contains_key(&inode)
     }
 
-    /// Empties an exclusive file, and returns its new attributes.
+    /// Whether a close of this file could use the journal only after a truncation.
+    pub(crate) fn needs_hold(&self, inode: InodeId) -> bool {
+        let log = &self.lock().log;
+        log.journals_rewrites() && !log.holds(inode)
+    }
+
+    /// Empties an open exclusive file, holds it for its new content, and returns its attributes.
     pub(crate) fn truncate(
         &self,
         permit: Permit,
@@ -51,13 +59,17 @@ impl WriteBehind {
         let is_allowed = [0, state.tenure.session].contains(&permit.bound_session());
         let (now, is_active) = (
             state.now(),
-            state.phase == Phase::Active && is_allowed && state.may_truncate(inode),
+            state.phase == Phase::Active && is_allowed && state.may_write(inode),
         );
+        let is_held = state.log.journals_rewrites() && permit.bound_session() == 0;
         let own = state.own.get_mut(&inode).filter(|_| is_active)?;
         let attributes = &mut own.attributes;
         (attributes.size, attributes.allocated) = (0, 0);
         (attributes.mtime_ns, attributes.ctime_ns) = (now, now);
-        own.committed = true;
+        own.history = match is_held {
+            true => ContentHistory::Emptied,
+            false => ContentHistory::Committed,
+        };
         let attributes = attributes.clone();
         let truncate = Truncate {
             location: Location::inode(inode),
@@ -66,7 +78,7 @@ impl WriteBehind {
             written_ms: now / 1_000_000,
         };
         let mut entry = entry(OperationKind::Truncate(truncate), now);
-        entry.awaits_content = awaits_content;
+        (entry.opens, entry.awaits_content) = (is_held, awaits_content);
         entry.expected.source_version = state.seen_version(inode);
         let receipt = state.push(permit, entry, Vec::new());
         state.note_step(inode, receipt.seq);
@@ -83,7 +95,7 @@ impl WriteBehind {
         let own = state
             .own
             .get_mut(&inode)
-            .filter(|it| is_accepted && !it.committed)?;
+            .filter(|it| is_accepted && it.history != ContentHistory::Committed)?;
         let Attributes {
             mtime_ns,
             ctime_ns,
@@ -106,7 +118,7 @@ impl WriteBehind {
         if !entry.is_journaled() {
             return None;
         }
-        own.committed = true;
+        own.history = ContentHistory::Committed;
         (own.attributes.size, own.attributes.allocated) = (size, entry.content_bytes() as u64);
         let receipt = state.enqueue(entry, Vec::new());
         state.note_step(inode, receipt.seq);
@@ -158,9 +170,8 @@ impl WriteBehind {
         state.own.get(&inode).map(|own| own.attributes.clone())
     }
 
-    /// Whether an inode is exclusive and was created locally, and so has no extended attributes
-    /// other than inherited ACLs.
-    pub(crate) fn is_bare(&self, inode: InodeId) -> bool {
+    /// Whether an inode is exclusive and was created locally, so that the mount knows all about it.
+    pub(crate) fn is_new(&self, inode: InodeId) -> bool {
         let state = self.lock();
         state.own.get(&inode).is_some_and(|own| own.created != 0)
     }
@@ -189,10 +200,11 @@ impl WriteBehind {
         self.lock().gone.contains(&inode)
     }
 
-    /// Whether an exclusive inode has had a commit or a truncation since it became exclusive.
+    /// Whether an exclusive inode has had a commit or a truncation since it became exclusive, so
+    /// that a read may need the cluster.
     pub(crate) fn is_committed(&self, inode: InodeId) -> bool {
         let state = self.lock();
-        state.own.get(&inode).is_some_and(|own| own.committed)
+        (state.own.get(&inode)).is_some_and(|own| own.history != ContentHistory::Untouched)
     }
 
     /// Flushes an inode's pending operations and makes the namenodes authoritative for it again.
@@ -245,12 +257,8 @@ impl WriteBehind {
             .own
             .entry(InodeId(inode))
             .or_insert_with(|| ExclusiveInode {
-                attributes: attributes.clone(),
-                acls: Acls::default(),
-                committed: false,
-                created: 0,
-                directories: Vec::new(),
                 step,
+                ..ExclusiveInode::new(attributes.clone())
             });
     }
 
@@ -285,7 +293,7 @@ impl WriteBehind {
         let added: u64 = commit.extents.iter().map(|extent| extent.length).sum();
         // An estimate: overwritten bytes count twice until the attributes are fetched again.
         attributes.allocated = attributes.allocated.saturating_add(added);
-        own.committed = true;
+        own.history = ContentHistory::Committed;
         commit.mtime_ns = attributes.mtime_ns;
         let (at_ns, attributes) = (attributes.ctime_ns, attributes.clone());
         let mut receipt = state.enqueue(entry(OperationKind::Commit(commit), at_ns), Vec::new());

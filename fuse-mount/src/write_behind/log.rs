@@ -1,8 +1,8 @@
 //! The ordered log of pending operations.
 //!
 //! The log consists of *groups*, which a batch never divides. A group stays open while a file that
-//! was created in it is *held*: its program may still close it, and the content is then committed
-//! with the creation. No other client can thus see such a file empty after its close.
+//! was created or emptied in it is *held*: its program may still close it, and the content is then
+//! committed with that step. No other client can thus see such a file empty after its close.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::path::PathBuf;
@@ -22,7 +22,7 @@ use super::{State, WriteBehind};
 use crate::errno::Errno;
 use crate::inode::open_list::{CrashFlags, FlagWriter};
 use crate::journal::conflicts::ConflictReport;
-use crate::journal::format::Entry;
+use crate::journal::format::{Entry, Version};
 use crate::journal::writer::{JournalWriter, STALL};
 use crate::ledger::{FlushError, Ledger, Permit, Receipt};
 
@@ -114,13 +114,20 @@ impl Log {
         self.journal.as_ref().is_some_and(|it| it.accepts_entries())
     }
 
-    /// Whether this much content of a file can still join its creation.
+    /// Whether the journal takes rewrites and extended attributes.
+    pub(super) fn journals_rewrites(&self) -> bool {
+        let version = self.journal.as_ref().map(|it| it.journal().version);
+        version >= Some(Version::V2) && self.is_journaling()
+    }
+
+    pub(super) fn holds(&self, inode: InodeId) -> bool {
+        (self.group.as_ref()).is_some_and(|it| it.held.contains(&inode))
+    }
+
+    /// Whether this much content of a file can still join its creation or truncation.
     pub(super) fn accepts_content(&self, inode: InodeId, bytes: usize) -> bool {
         self.is_journaling()
-            && self
-                .group
-                .as_ref()
-                .is_some_and(|it| it.held.contains(&inode))
+            && self.holds(inode)
             && self.content_bytes + bytes <= CONTENT_BYTES_MAX
             && !self.is_overdue()
     }
@@ -201,7 +208,7 @@ impl State {
                 deadline: Instant::now() + HOLD_MAX,
                 is_ending: false,
             });
-            group.held.insert(InodeId(entry.step.inode));
+            group.held.insert(entry.empty_inode());
         }
         match log
             .group
@@ -237,6 +244,12 @@ impl WriteBehind {
 
     pub(crate) fn is_journaling(&self) -> bool {
         self.lock().log.is_journaling()
+    }
+
+    /// Whether the journal waits for the content of a file.
+    pub(crate) fn is_held(&self, inode: InodeId) -> bool {
+        let log = &self.lock().log;
+        log.is_journaling() && log.holds(inode)
     }
 
     pub(crate) fn conflict_report(&self) -> Option<ConflictReport> {
@@ -286,7 +299,7 @@ impl WriteBehind {
         }
     }
 
-    /// Stops waiting for the content of a new file.
+    /// Stops waiting for the content of a held file.
     pub(crate) fn end_hold(&self, inode: InodeId) {
         let is_last = |it: &mut OpenGroup| it.held.remove(&inode) && it.held.is_empty();
         let ended = self.lock().log.group.take_if(is_last);

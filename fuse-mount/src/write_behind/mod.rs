@@ -11,7 +11,7 @@
 //!   flush unless it is in the journal.
 //!
 //! An inode stays exclusive until it needs an operation that the mount cannot apply locally, such
-//! as a link in an undelegated directory or an extended attribute. The mount then flushes its
+//! as a link in an undelegated directory or a new ACL. The mount then flushes its
 //! pending operations, and the namenodes are authoritative again. All this state depends on the
 //! session that holds the delegations, and is void once that session ends. Only journaled
 //! operations outlast it.
@@ -37,6 +37,7 @@ pub(crate) mod small_files;
 mod stranded;
 #[cfg(test)]
 mod tests;
+mod xattrs;
 
 use cairn_protocol::messages::common::Caller;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -60,6 +61,8 @@ use self::log::Log;
 pub(crate) use self::namespace::{LocalChange, LocalCreate, NewInode};
 use self::policy::Policy;
 use self::stranded::PendingNames;
+use self::xattrs::Xattrs;
+pub(crate) use self::xattrs::is_user_xattr;
 use crate::inode::open_list::FlagWriter;
 
 /// Whether the delegations are in use or being returned.
@@ -106,15 +109,39 @@ struct ExclusiveInode {
     attributes: Attributes,
     /// What it has inherited, if it was created locally.
     acls: Acls,
-    /// It has had a commit or a truncation since it became exclusive, so a read may need the
-    /// cluster.
-    committed: bool,
+    /// Its other extended attributes, if it was created locally.
+    xattrs: Xattrs,
+    history: ContentHistory,
     /// Sequence number of its creation, or 0 if it was not created locally.
     created: u64,
     /// The parent directory of each of its names. Empty for a directory.
     directories: Vec<InodeId>,
     /// Sequence number of the last operation on it.
     step: u64,
+}
+
+impl ExclusiveInode {
+    fn new(attributes: Attributes) -> Self {
+        Self {
+            attributes,
+            acls: Acls::default(),
+            xattrs: Xattrs::default(),
+            history: ContentHistory::Untouched,
+            created: 0,
+            directories: Vec::new(),
+            step: 0,
+        }
+    }
+}
+
+/// What the log has done to a file's content since the file became exclusive.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ContentHistory {
+    Untouched,
+    /// The last change is a truncation that new content may join.
+    Emptied,
+    /// It has had a commit, or a truncation that no content can join.
+    Committed,
 }
 
 /// The identity under which the mount flushes operations, as confirmed by the cluster.

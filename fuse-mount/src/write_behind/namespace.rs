@@ -56,7 +56,7 @@ pub(crate) enum LocalCreate {
     NotLocal,
 }
 
-/// The result of a local removal or rename.
+/// The result of a local removal, rename or change of an extended attribute.
 #[derive(Debug)]
 pub(crate) enum LocalChange {
     /// It succeeded, and the name referred to this inode.
@@ -154,12 +154,10 @@ impl WriteBehind {
             kind: attributes.kind,
         };
         let own = ExclusiveInode {
-            attributes: attributes.clone(),
             acls: acls.clone(),
-            committed: false,
             created: step,
-            directories: Vec::new(),
             step,
+            ..ExclusiveInode::new(attributes.clone())
         };
         state.own.insert(InodeId(inode), own);
         state.add(new.parent, new.name, named, (now, step));

@@ -9,7 +9,7 @@ use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::InodeKind;
 use cairn_protocol::messages::query::{Listing, ListingEntry};
 
-use super::{Dirent, Phase, State, WriteBehind};
+use super::{ContentHistory, Dirent, Phase, State, WriteBehind};
 
 /// What each name refers to after the pending operations, and the last of those that changes it.
 pub(super) type PendingNames = BTreeMap<(InodeId, Box<[u8]>), (Option<Dirent>, u64)>;
@@ -167,7 +167,9 @@ impl State {
         self.covered.clear();
         self.own.retain(|inode, it| {
             // Another client may write to a file that the cluster has.
-            it.committed |= it.created <= flushed;
+            if it.created <= flushed {
+                it.history = ContentHistory::Committed;
+            }
             it.step > flushed || self.appends.appended.contains(inode)
         });
     }

@@ -11,6 +11,7 @@ use super::batch::BATCH_MAX;
 use super::namespace::LINKS_MAX;
 use super::policy::{QUICK_RECALL, WORKED_IN_MAX};
 use super::{Actor, Dirent, LocalChange, LocalCreate, NewInode, WriteBehind};
+use crate::journal::format::Version;
 use crate::journal::store::JournalStore;
 use crate::journal::writer::JournalWriter;
 use crate::ledger::{Decision, Fence, Ledger, Permit, Publication};
@@ -307,7 +308,11 @@ fn flush(write_behind: &WriteBehind) -> usize {
 fn with_journal() -> (tempfile::TempDir, WriteBehind) {
     let (parent, write_behind) = (tempfile::tempdir().unwrap(), delegate(&[]));
     let store = JournalStore::create(parent.path()).unwrap();
-    let writer = JournalWriter::new(store.create_journal(Default::default()).unwrap());
+    let writer = JournalWriter::new(
+        store
+            .create_journal(Version::V2, Default::default())
+            .unwrap(),
+    );
     writer.begin(SESSION, 1);
     write_behind.set_journal(writer);
     (parent, write_behind)

@@ -10,14 +10,14 @@ use cairn_protocol::ids::{InodeId, SessionId};
 use cairn_protocol::inode_handle::NamesInodes;
 
 use cairn_protocol::messages::journal::JournalBatch;
-use cairn_protocol::messages::operation::{OperationKind, Step};
+use cairn_protocol::messages::operation::{Create, IfExists, OperationKind, Step};
 use cairn_protocol::{ErrorCode, level};
 
 use super::command::ClientCommand;
 use super::context::Context;
 use super::error::OpError;
 use super::{chunks, delegation, inode};
-use crate::store::records::SessionRecord;
+use crate::store::records::{InodeRecord, SessionRecord};
 use crate::store::{self, StoreError, Txn};
 
 /// How long after the end of its session a journal can be replayed.
@@ -189,11 +189,37 @@ pub(super) fn check_owner_is_gone(ctx: &Context, session: &SessionRecord) -> Res
     Ok(())
 }
 
+/// Whether a mount replaces the whole content of an existing file, which it names by number.
+pub(crate) fn is_rewrite(create: &Create) -> bool {
+    create.if_exists() == IfExists::Truncate && create.location.path.is_empty()
+}
+
+/// The file whose content a step discards.
+pub(super) fn emptied_file(ctx: &Context, step: &OperationKind) -> Option<InodeId> {
+    match step {
+        OperationKind::Truncate(it) => Some(InodeId(it.location.inode)),
+        OperationKind::Create(it) if ctx.stamp.level >= level::V0_6 && is_rewrite(it) => {
+            Some(InodeId(it.location.inode))
+        }
+        _ => None,
+    }
+}
+
 /// Fails if a replay has used a step's position without giving the step its effect.
 pub(super) fn check_skipped(txn: &Txn, ctx: &Context, step: &Step) -> Result<(), OpError> {
     let file = |id| store::inode::get(txn, InodeId(id));
+    let is_older = |file: &InodeRecord| inode::changed_ms(file) < step.at_ns / 1_000_000;
     let message = match &step.operation.kind {
         _ if ctx.stamp.level < level::V0_5 => return Ok(()),
+        Some(OperationKind::Create(it))
+            if ctx.stamp.level >= level::V0_6
+                && is_rewrite(it)
+                && file(it.location.inode)?.is_some_and(|it| {
+                    is_older(&it) || (it.size, it.mtime_ns) == (0, step.at_ns)
+                }) =>
+        {
+            "a copy of the journal has left the file without its new content"
+        }
         Some(OperationKind::Create(it))
             if it.size > 0
                 && file(step.inode)?
@@ -202,9 +228,7 @@ pub(super) fn check_skipped(txn: &Txn, ctx: &Context, step: &Step) -> Result<(),
             "a copy of the journal has created the file without its content"
         }
         Some(OperationKind::Truncate(it))
-            if file(it.location.inode)?.is_some_and(|it| {
-                it.size > 0 && inode::changed_ms(&it) < step.at_ns / 1_000_000
-            }) =>
+            if file(it.location.inode)?.is_some_and(|it| it.size > 0 && is_older(&it)) =>
         {
             "an earlier replay has left the file's old content in place"
         }

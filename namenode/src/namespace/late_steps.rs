@@ -30,6 +30,12 @@ pub(super) fn check_late(
     let source = (InodeId(expected.source), expected.source_version);
     let target = (InodeId(expected.target), expected.target_version);
     let check = |place, seen, keeps_link| check_name(txn, ctx, place, seen, keeps_link);
+    if let Some(id) = journal::emptied_file(ctx, step) {
+        return match store::inode::get(txn, id)? {
+            Some(file) => check_content(ctx, &file, expected.source_version),
+            None => Ok(()),
+        };
+    }
     match step {
         OperationKind::Unlink(it) => check(&it.location, source, expected.keeps_link),
         OperationKind::Rmdir(it) => check(&it.location, source, false),
@@ -37,10 +43,14 @@ pub(super) fn check_late(
             check(&it.source, source, false)?;
             check(&it.target, target, expected.keeps_link)
         }
-        OperationKind::Truncate(it) => match store::inode::get(txn, InodeId(it.location.inode))? {
-            Some(file) => check_content(ctx, &file, expected.source_version),
-            None => Ok(()),
-        },
+        OperationKind::SetXattr(it) if ctx.stamp.level >= level::V0_6 => {
+            match store::inode::get(txn, InodeId(it.location.inode))? {
+                Some(found) if inode::ctime_ns(&found) > ctx.stamp.at_ns => {
+                    conflict("it has changed since")
+                }
+                _ => Ok(()),
+            }
+        }
         OperationKind::SetAttributes(it)
             if ctx.stamp.level >= level::V0_5
                 && *it
@@ -139,11 +149,10 @@ pub(super) fn check_untouched(
         OperationKind::Unlink(_) | OperationKind::Rmdir(_) | OperationKind::Rename(_) => {
             vec![expected.source, expected.target]
         }
-        OperationKind::Truncate(it) => vec![it.location.inode],
         OperationKind::SetAttributes(it) if !only_restricts(it, expected) => {
             vec![it.location.inode]
         }
-        _ => Vec::new(),
+        _ => Vec::from_iter(journal::emptied_file(ctx, step).map(|it| it.0)),
     };
     unvisited.retain(|&it| it != 0);
     while let Some(id) = unvisited.pop().map(InodeId) {

@@ -85,6 +85,7 @@ pub(crate) use internal::begin_recovery::succeeds;
 pub(crate) use internal::issue_user_token::GENERATIONS_MAX;
 pub(crate) use internal::raise_level::require_level;
 pub use internal::recount::recount;
+pub(crate) use journal::is_rewrite;
 pub(crate) use links::SCAN_STEP_MAX as LINK_SCAN_STEP_MAX;
 pub(crate) use properties::check_scope;
 pub(crate) use quota::tree_entering_quota;

@@ -19,6 +19,7 @@ use serde::Serialize;
 use tokio::time::Instant;
 
 use super::principal::Principal;
+use crate::namespace::is_rewrite;
 
 /// One line.
 #[derive(Serialize)]
@@ -199,6 +200,10 @@ fn describe(operation: &Operation, uid: u32, changes: &mut Vec<Change>) {
     changes.push(match kind {
         OperationKind::Mkdir(mkdir) => {
             one("mkdir", &mkdir.location, format!("mode={:o}", mkdir.mode))
+        }
+        OperationKind::Create(it) if is_rewrite(it) => {
+            let details = bytes(&it.extents).trim_start().to_owned();
+            one("rewrite", &it.location, details)
         }
         OperationKind::Create(create) => {
             let details = format!("mode={:o}{}", create.mode, bytes(&create.extents));

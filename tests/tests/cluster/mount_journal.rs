@@ -20,6 +20,8 @@ use tempfile::TempDir;
 
 use crate::mount_delegated::{Delegate, SUPERUSER, tree};
 
+mod rewrites;
+
 /// A mount that holds `/top`, which has the committed files `a` and `b`, and the directory `sub`.
 struct Scene {
     cluster: MiniCluster,

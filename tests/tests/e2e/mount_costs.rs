@@ -4,6 +4,8 @@ use std::fs::{self, File};
 use std::io::Write;
 use std::path::Path;
 
+use rustix::fs::XattrFlags;
+
 use crate::mounted::{Mounted, can_mount, shell};
 use crate::program::{Cluster, eventually, free_ports, requests};
 
@@ -392,5 +394,45 @@ fn a_job_shares_commits_again_soon_after_another_client_has_listed_its_directory
         assert_eq!(listed().lines().count(), 301);
         requests(&port, "Mutate") - before <= 150
     });
+    mounted.unmount();
+}
+
+#[test]
+fn rewrites_and_extended_attributes_share_commits() {
+    if !can_mount() {
+        return;
+    }
+    let work = tempfile::tempdir().expect("a directory");
+    let port = free_ports().to_string();
+    let cluster = Cluster::up(&work, &["--http", &port]);
+    let mounted = Mounted::on(&cluster, work.path().join("mnt"), &[]);
+    let source = work.path().join("source");
+    fs::create_dir(&source).expect("mkdir");
+    for number in 0..200 {
+        let path = source.join(number.to_string());
+        fs::write(&path, format!("copy {number}")).expect("write");
+        rustix::fs::setxattr(&path, "user.origin", b"here", XattrFlags::empty()).expect("label");
+    }
+    for (prepare, job, content) in [
+        ("", "cp -a ../../source/* .", "copy 7"),
+        (
+            "cp ../../source/* .",
+            "for f in *; do printf $f > $f; done",
+            "7",
+        ),
+        ("touch $(seq 200)", "cp ../../source/* .", "copy 7"),
+    ] {
+        eventually("200 files take at most 100 requests", || {
+            shell(mounted.path(), "rm -rf job; mkdir job");
+            let directory = mounted.path().join("job");
+            shell(&directory, &format!("{prepare}\nsync ."));
+            let before = requests(&port, "Mutate");
+            shell(&directory, &format!("{job}; sync ."));
+            requests(&port, "Mutate") - before <= 100
+        });
+        assert_eq!(cluster.run(["cat", "/job/7"]).text(), content);
+        let attributes = cluster.run(["getfattr", "-d", "/job/7"]).text();
+        assert_eq!(attributes.contains("user.origin"), job.starts_with("cp -a"));
+    }
     mounted.unmount();
 }

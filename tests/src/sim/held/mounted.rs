@@ -6,7 +6,7 @@ use std::time::Duration;
 use cairn_client::{ClusterConfig, FileSystem, Tenure};
 use cairn_daemon::disk::sim::SimDisk;
 use cairn_fuse_mount::{
-    Invalidator, JournalStore, LockCall, MountedFs, Outcome, Requester, Thread,
+    Invalidator, JournalStore, LockCall, MountedFs, NewAttributes, Outcome, Requester, Thread,
 };
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::lock::{LockMode, LockSpace};
@@ -166,6 +166,16 @@ impl<'a> Descriptor<'a> {
         self.mount
             .write(self.inode, 0, content.to_owned().into())
             .await
+    }
+
+    pub(crate) async fn empty(&self) -> Outcome<()> {
+        let empty = NewAttributes {
+            size: Some(0),
+            is_open: true,
+            ..NewAttributes::default()
+        };
+        let emptied = self.mount.set_attributes(PROGRAM, self.inode, empty);
+        emptied.await.map(drop)
     }
 
     /// Locks the whole file, for the owner that [`Descriptor::close`] names.

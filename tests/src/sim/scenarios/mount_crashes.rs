@@ -180,9 +180,17 @@ async fn run_job(
         .await?
         .close()
         .await?;
-    let part = Descriptor::create(mount, directory, "part").await?;
+    let mut part = Descriptor::create(mount, directory, "part").await?;
+    if rng.random_bool(0.3) {
+        part.write("a draft that is longer than the path of any job")
+            .await?;
+        part.close().await?;
+        sleep(Duration::from_millis(rng.random_range(0..40))).await;
+        part = Descriptor::open(mount, part.inode).await?;
+        part.empty().await?;
+    }
     if rng.random_bool(0.1) {
-        // The creation leaves without the content.
+        // The creation or the truncation leaves without the content.
         part.sync().await?;
     }
     part.write(&job.path).await?;
