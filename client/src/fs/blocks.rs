@@ -1,6 +1,7 @@
 //! A file as blocks with hosts, for schedulers that run work near its data.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use cairn_protocol::messages::common::{Attributes, DatanodeAddress};
 use cairn_protocol::messages::query::LocatedExtents;
@@ -72,25 +73,13 @@ impl FileSystem {
             )
             .await?;
         let attributes = page.attributes.clone();
-        let block_size = self.block_size(&attributes);
-        let (first, end) = (offset / block_size, end.min(attributes.size));
-        let count = if offset < end {
-            end.div_ceil(block_size) - first
-        } else {
-            0
-        };
-        if count > BLOCKS_MAX {
+        let end = end.min(attributes.size);
+        let Some(mut tally) = Tally::new(self.block_size(&attributes), offset..end) else {
             let message = format!("more than {BLOCKS_MAX} blocks: ask for a shorter range");
             return Err(Error::refused(
                 &place.subject(),
                 Failure::new(ErrorCode::TooLarge, message),
             ));
-        }
-        let mut tally = Tally {
-            block_size,
-            first,
-            bytes: vec![BTreeMap::new(); count as usize],
-            chunks: BTreeMap::new(),
         };
         loop {
             tally.add(&page);
@@ -111,6 +100,26 @@ impl FileSystem {
     }
 }
 
+#[cfg(feature = "internal")]
+impl super::internal::Internal<'_> {
+    /// All blocks of up to [`crate::SMALL_FILES_MAX`] files, by one query. For a path that gets
+    /// `None`, [`FileSystem::block_locations`] has the answer or the error. Cancel-safe.
+    pub async fn block_locations_of(self, paths: &[&[u8]]) -> Result<Vec<Option<BlockLocations>>> {
+        let mut all = vec![None; paths.len()];
+        for (position, page) in self.0.locate_paths(paths).await? {
+            let file = &page.attributes;
+            if let Some(mut tally) = Tally::new(self.0.block_size(file), 0..file.size) {
+                tally.add(&page);
+                all[position] = Some(BlockLocations {
+                    blocks: tally.blocks(file),
+                    attributes: page.attributes,
+                });
+            }
+        }
+        Ok(all)
+    }
+}
+
 /// Counts the bytes that each chunk contributes to each block.
 struct Tally {
     block_size: u64,
@@ -122,6 +131,21 @@ struct Tally {
 }
 
 impl Tally {
+    /// For the blocks that overlap a range; `None` if they are too many.
+    fn new(block_size: u64, range: Range<u64>) -> Option<Self> {
+        let first = range.start / block_size;
+        let count = match range.is_empty() {
+            true => 0,
+            false => range.end.div_ceil(block_size) - first,
+        };
+        (count <= BLOCKS_MAX).then(|| Self {
+            block_size,
+            first,
+            bytes: vec![BTreeMap::new(); count as usize],
+            chunks: BTreeMap::new(),
+        })
+    }
+
     fn add(&mut self, page: &LocatedExtents) {
         for chunk in &page.chunks {
             let address = |id: &u64| {

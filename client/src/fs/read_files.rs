@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use cairn_protocol::limits::SMALL_FILES_MAX;
-use cairn_protocol::messages::query::{QueryKind, QueryResult, SmallFiles};
+use cairn_protocol::messages::query::{LocatedExtents, QueryKind, QueryResult, SmallFiles};
 use futures::{StreamExt, TryStreamExt, stream};
 
 use super::FileSystem;
@@ -68,6 +68,22 @@ impl FileSystem {
     /// The content for each path, or `None` if the file must be read singly.
     async fn read_small_paths(&self, paths: &[&[u8]]) -> Result<Vec<Option<Bytes>>> {
         let mut contents = vec![None; paths.len()];
+        let (positions, pages): (Vec<usize>, Vec<_>) =
+            (self.locate_paths(paths).await?.into_iter())
+                .filter_map(|(position, file)| Some((position, whole_page(file, false)?)))
+                .unzip();
+        for (position, content) in positions.into_iter().zip(self.read_pages(&pages).await) {
+            contents[position] = content;
+        }
+        Ok(contents)
+    }
+
+    /// Locates up to [`SMALL_FILES_MAX`] whole files with one query, and returns each with the
+    /// position of its path. It leaves out a file that is fragmented or that the cluster refuses.
+    pub(super) async fn locate_paths(
+        &self,
+        paths: &[&[u8]],
+    ) -> Result<Vec<(usize, LocatedExtents)>> {
         let (positions, paths): (Vec<usize>, Vec<_>) = paths
             .iter()
             .enumerate()
@@ -89,17 +105,9 @@ impl FileSystem {
             Ok(_) => return Err(Error::unexpected(&Subject::Cluster)),
             Err(error) => return Err(error),
         };
-        let (positions, pages): (Vec<usize>, Vec<_>) = located
-            .path_indexes
-            .into_iter()
-            .zip(located.files)
-            .filter_map(|(index, file)| {
-                Some((*positions.get(index as usize)?, whole_page(file, false)?))
-            })
-            .unzip();
-        for (position, content) in positions.into_iter().zip(self.read_pages(&pages).await) {
-            contents[position] = content;
-        }
-        Ok(contents)
+        let files = located.path_indexes.into_iter().zip(located.files);
+        Ok(files
+            .filter_map(|(index, file)| Some((*positions.get(index as usize)?, file)))
+            .collect())
     }
 }

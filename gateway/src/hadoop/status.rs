@@ -7,7 +7,7 @@ use cairn_protocol::file_time;
 use cairn_protocol::messages::common::{Attributes, InodeKind};
 use cairn_protocol::messages::query::ListingEntry;
 use cairn_protocol::snapshot::export_inode;
-use futures::future::join_all;
+use futures::future::try_join_all;
 
 use super::{Result, User};
 use crate::error::known_attributes;
@@ -85,13 +85,18 @@ impl User {
         entries: &[ListingEntry],
         is_job_input: bool,
     ) -> Result<Vec<FileStatus>> {
-        let listed = join_all(
-            entries
-                .iter()
-                .map(|entry| self.listed_attributes(path, entry, is_job_input)),
+        let place = Place::from(path);
+        let own = entries
+            .iter()
+            .map(|it| known_attributes(it, &place).cloned());
+        let own: cairn_client::Result<Vec<_>> = own.collect();
+        let mut listed = own.map_err(|error| self.fail(error))?;
+        let links =
+            (entries.iter().zip(&mut listed)).filter(|it| it.1.kind() == InodeKind::Symlink);
+        try_join_all(
+            links.map(|(entry, link)| self.follow_listed(path, entry, link, is_job_input)),
         )
-        .await;
-        let mut listed = listed.into_iter().collect::<Result<Vec<_>>>()?;
+        .await?;
         self.date_snapshots(&mut listed).await?;
         let (uids, gids): (Vec<_>, Vec<_>) = listed.iter().map(|it| (it.uid, it.gid)).unzip();
         let users = self.describe(&uids, &gids).await?;
@@ -104,28 +109,26 @@ impl User {
     /// A link to a file is listed as that file, because Spark skips entries of length 0. A link to a
     /// directory stays a link, except in a job's input: a client that deletes what it lists must not
     /// descend into it.
-    async fn listed_attributes(
+    async fn follow_listed(
         &self,
         path: &[u8],
         entry: &ListingEntry,
+        link: &mut Attributes,
         is_job_input: bool,
-    ) -> Result<Attributes> {
-        let own = known_attributes(entry, &Place::from(path)).map_err(|error| self.fail(error))?;
-        if own.kind() != InodeKind::Symlink {
-            return Ok(own.clone());
-        }
+    ) -> Result<()> {
         match self
             .fs
             .stat([path, b"/", &entry.name].concat().as_slice())
             .await
         {
-            Ok(target) if target.kind() == InodeKind::File => Ok(target),
-            Ok(target) if target.kind() == InodeKind::Directory && is_job_input => Ok(target),
+            Ok(target) if target.kind() == InodeKind::File => *link = target,
+            Ok(target) if target.kind() == InodeKind::Directory && is_job_input => *link = target,
             Err(error) if error.code().is_retryable() || error.code() == ErrorCode::Internal => {
-                Err(self.fail(error))
+                return Err(self.fail(error));
             }
-            _ => Ok(own.clone()),
+            _ => {}
         }
+        Ok(())
     }
 
     pub(super) fn status_with(

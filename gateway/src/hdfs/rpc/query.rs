@@ -1,6 +1,6 @@
 //! Statuses, listings and block locations.
 
-use cairn_client::BlockLocations;
+use cairn_client::{BlockLocations, SMALL_FILES_MAX};
 use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::{Attributes, InodeKind};
@@ -13,6 +13,7 @@ use crate::hadoop::{
 };
 use crate::hdfs::block::{Block, READ_STAMP};
 use crate::hdfs::block_token::Mode;
+use crate::hdfs::locations::Gateways;
 use crate::hdfs::messages::common::BlockGrant;
 use crate::hdfs::messages::namenode::{
     BlockLocationsReply, BlockLocationsRequest, BooleanReply, FileStatus, Listing, ListingReply,
@@ -20,10 +21,10 @@ use crate::hdfs::messages::namenode::{
     StatusReply,
 };
 
-/// Entries per page of a listing with locations, each of which takes a query.
-const LOCATED_PAGE_ENTRIES: u32 = 200;
+/// Entries per page of a listing with locations. One query locates them.
+const LOCATED_PAGE_ENTRIES: u32 = SMALL_FILES_MAX as u32;
 
-/// Of those queries, how many run at once.
+/// A fragmented file takes a query of its own. So many of those run at once.
 const LOCATION_QUERIES: usize = 32;
 
 /// `HdfsFileStatusProto.Flags.HAS_ACL`, and the bit of the permission that older clients read instead.
@@ -85,9 +86,7 @@ pub(super) async fn located_file_info(
 ) -> Result<StatusReply> {
     let path = &*call.path(&request.path).await?;
     let mut reply = status_reply(call, path, true).await?;
-    if let Some(status) = reply.status.take() {
-        reply.status = Some(with_locations(call, path.to_vec(), status).await?);
-    }
+    add_locations(call, path, reply.status.as_mut_slice()).await?;
     Ok(reply)
 }
 
@@ -122,13 +121,13 @@ pub(super) async fn listing(call: &mut Call, request: ListingRequest) -> Result<
     let turn = call.user.budget().formatting_turn(entries.len()).await;
     // Locations come from a namenode.
     let _turn = turn.filter(|_| !request.need_location);
-    let entries = entries
-        .into_iter()
-        .map(|status| listed(call, path, status, request.need_location));
-    let entries = stream::iter(entries.collect::<Vec<_>>())
-        .buffered(LOCATION_QUERIES)
-        .try_collect()
-        .await?;
+    let mut entries = Vec::from_iter(entries.into_iter().map(encode_status));
+    if request.need_location {
+        add_locations(call, path, &mut entries).await?;
+    }
+    if call.is_java {
+        entries.iter_mut().for_each(|it| to_java_name(&mut it.name));
+    }
     // Clients only test whether entries remain.
     Ok(ListingReply {
         listing: Some(Listing {
@@ -138,51 +137,52 @@ pub(super) async fn listing(call: &mut Call, request: ListingRequest) -> Result<
     })
 }
 
-async fn listed(
-    call: &Call,
-    directory: &[u8],
-    status: hadoop::FileStatus,
-    need_location: bool,
-) -> Result<FileStatus> {
-    let mut status = encode_status(status);
-    if need_location {
-        // A file lists itself, without a name.
-        let path = if status.name.is_empty() {
-            directory.to_vec()
-        } else {
-            [directory, b"/", &status.name].concat()
-        };
-        status = with_locations(call, path, status).await?;
+/// Locates the files among the entries of `directory`. A file lists itself, without a name.
+async fn add_locations(call: &Call, directory: &[u8], entries: &mut [FileStatus]) -> Result<()> {
+    let files = Vec::from_iter(entries.iter_mut().filter(|it| it.replication != Some(0)));
+    if files.is_empty() {
+        return Ok(());
     }
-    if call.is_java {
-        to_java_name(&mut status.name);
-    }
-    Ok(status)
+    let paths = Vec::from_iter(files.iter().map(|it| match it.name.is_empty() {
+        true => directory.to_vec(),
+        false => [directory, b"/", &it.name].concat(),
+    }));
+    let paths = Vec::from_iter(paths.iter().map(Vec::as_slice));
+    let known = call.user.fs.internal().block_locations_of(&paths).await;
+    let known = known.map_err(|error| call.user.fail(error))?;
+    let gateways = &call.gateways().await?;
+    let additions = (files.into_iter().zip(paths).zip(known))
+        .map(|((file, path), known)| add_blocks(call, gateways, path, file, known));
+    stream::iter(Vec::from_iter(additions))
+        .buffer_unordered(LOCATION_QUERIES)
+        .try_collect()
+        .await
 }
 
 /// A file that the user may not read, or that is gone by now, is listed without blocks.
-async fn with_locations(call: &Call, path: Vec<u8>, mut status: FileStatus) -> Result<FileStatus> {
-    if status.replication != Some(0) {
-        status.locations = Some(
-            match call
-                .user
-                .fs
-                .block_locations(path.as_slice(), 0, status.length)
-                .await
-            {
-                Ok(blocks) if Some(export_inode(blocks.attributes.inode)) == status.file_id => {
-                    located_blocks(call, &blocks).await?
-                }
-                Err(error) if error.code().is_retryable() => return Err(call.user.fail(error)),
-                _ => LocatedBlocks {
-                    file_length: status.length,
-                    is_last_block_complete: true,
-                    ..LocatedBlocks::default()
-                },
-            },
-        );
-    }
-    Ok(status)
+async fn add_blocks(
+    call: &Call,
+    gateways: &Gateways,
+    path: &[u8],
+    file: &mut FileStatus,
+    known: Option<BlockLocations>,
+) -> Result<()> {
+    let found = match known {
+        Some(known) => Ok(known),
+        None => Box::pin(call.user.fs.block_locations(path, 0, file.length)).await,
+    };
+    file.locations = Some(match found {
+        Ok(blocks) if Some(export_inode(blocks.attributes.inode)) == file.file_id => {
+            located_blocks(call, gateways, &blocks).await?
+        }
+        Err(error) if error.code().is_retryable() => return Err(call.user.fail(error)),
+        _ => LocatedBlocks {
+            file_length: file.length,
+            is_last_block_complete: true,
+            ..LocatedBlocks::default()
+        },
+    });
+    Ok(())
 }
 
 pub(super) async fn block_locations(
@@ -197,13 +197,17 @@ pub(super) async fn block_locations(
         .await;
     let blocks = blocks.map_err(|error| call.user.fail(error))?;
     Ok(BlockLocationsReply {
-        locations: Some(located_blocks(call, &blocks).await?),
+        locations: Some(located_blocks(call, &call.gateways().await?, &blocks).await?),
     })
 }
 
 /// The length is always exact, so clients never ask a datanode for that of the last block.
-async fn located_blocks(call: &Call, located: &BlockLocations) -> Result<LocatedBlocks> {
-    let (file, fs, gateways) = (&located.attributes, &call.user.fs, call.gateways().await?);
+async fn located_blocks(
+    call: &Call,
+    gateways: &Gateways,
+    located: &BlockLocations,
+) -> Result<LocatedBlocks> {
+    let (file, fs) = (&located.attributes, &call.user.fs);
     let grant = BlockGrant::new(&call.user, file.version, String::new());
     let tokens = call.block_tokens(file, grant, Mode::Read).await?;
     let first = |block: &cairn_client::BlockLocation| {

@@ -28,6 +28,9 @@ use crate::request::download::{ReadAhead, ReadError, read};
 /// at the next seek.
 const PIECE_BYTES: usize = 128 << 10;
 
+/// The first piece after a seek. Java verifies a whole packet before it returns a byte of it.
+const SEEK_PIECE_BYTES: usize = 16 << 10;
+
 /// The most data in one packet.
 const PACKET_BYTES: usize = 512 << 10;
 
@@ -81,6 +84,8 @@ struct Pieces<'a> {
     user: &'a User,
     reader: Reader,
     left: Range<u64>,
+    /// The length of the next piece that is not read ahead. It doubles up to [`PIECE_BYTES`].
+    piece_bytes: usize,
     ahead: Option<ReadAhead>,
 }
 
@@ -108,12 +113,13 @@ impl Pieces<'_> {
             return Ok(piece);
         }
         // Clients leave streams open and unread, so only the read itself holds a share.
-        let length = (end - start).min(PIECE_BYTES as u64);
+        let length = (end - start).min(self.piece_bytes as u64);
         let _share = budget.reserve(4 * length).await;
         // Large pieces end at whole MiBs, which would split the checksums of a block at an odd offset.
-        self.ahead = start
-            .is_multiple_of(BYTES_PER_CRC as u64)
-            .then(|| ReadAhead::new(budget));
+        self.ahead = (self.piece_bytes == PIECE_BYTES
+            && start.is_multiple_of(BYTES_PER_CRC as u64))
+        .then(|| ReadAhead::new(budget));
+        self.piece_bytes = PIECE_BYTES.min(2 * self.piece_bytes);
         let piece = self.reader.read_at(start, length as usize).await?;
         // The copy frees a larger buffer.
         let whole = (piece.len() as u64 == length).then(|| Bytes::copy_from_slice(&piece));
@@ -153,6 +159,13 @@ impl Connection {
             user: &user,
             reader,
             left: block.offset + offset..block.offset + end,
+            piece_bytes: match offset > 0
+                && end == block.length
+                && end - offset > PIECE_BYTES as u64
+            {
+                true => SEEK_PIECE_BYTES,
+                false => PIECE_BYTES,
+            },
             ahead: None,
         };
         let mut next = pieces.next().await?;
@@ -207,6 +220,7 @@ impl Connection {
             user: &user,
             reader,
             left: block.offset..block.end(),
+            piece_bytes: PIECE_BYTES,
             ahead: None,
         };
         let format = user.crc_format(block.inode).await?;

@@ -1,10 +1,12 @@
 //! The calls that monitoring and engines make besides reading and writing.
 
+use std::fs;
+
 use tempfile::tempdir;
 
-use super::client::{Message, call, message};
+use super::client::{Message, call, call_as, message};
 use super::{CLIENT, create, path, up};
-use crate::program::{content, eventually};
+use crate::program::{Cluster, content, eventually, free_ports, requests};
 
 fn ask(rpc: &str, method: &str, request: Message) -> Message {
     call(rpc, 1, method, request).expect(method)
@@ -162,4 +164,41 @@ fn a_batched_listing_has_pages_and_an_error_for_each_path() {
             .iter()
             .all(|it| entries(it).len() == root_count)
     );
+}
+
+#[test]
+fn a_listing_locates_its_files_with_few_queries() {
+    let work = tempdir().unwrap();
+    let http = free_ports().to_string();
+    let cluster = Cluster::up(&work, &["--http", &http]);
+    let tree = work.path().join("tree");
+    fs::create_dir_all(tree.join("directory")).unwrap();
+    for size in 100..300 {
+        fs::write(tree.join(size.to_string()), content(1, size)).unwrap();
+    }
+    cluster.run(["put", tree.to_str().unwrap(), "/tree"]).ok();
+    cluster.run(["chmod", "600", "/tree/101"]).ok();
+    let rpc = cluster.status()["namenodes"][0]["hdfs_rpc_address"].clone();
+    let request = path("/tree").bytes(2, "").int(3, 1);
+    let mut listed = Vec::new();
+    eventually("200 files take at most 10 queries", || {
+        let before = requests(&http, "Query");
+        let reply = call_as(
+            "daemon",
+            rpc.as_str().unwrap(),
+            1,
+            "getListing",
+            request.clone(),
+        );
+        listed = entries(&reply.unwrap().field(1));
+        requests(&http, "Query") - before <= 10
+    });
+    assert_eq!(listed.pop().unwrap().all(12).len(), 0);
+    assert_eq!(listed.len(), 200);
+    for (size, file) in (100..).zip(listed) {
+        let blocks = file.field(12).all(2);
+        let lengths = Vec::from_iter(blocks.iter().map(|it| it.1.field(1).number(4)));
+        assert_eq!(file.text(2), size.to_string());
+        assert_eq!(lengths, Vec::from_iter((size != 101).then_some(size)));
+    }
 }
