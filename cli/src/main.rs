@@ -14,7 +14,6 @@
 //! 130 interrupted, 141 nobody reads standard output any more.
 
 mod arguments;
-mod batches;
 mod cluster;
 mod cluster_paths;
 mod commands;

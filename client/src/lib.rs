@@ -34,6 +34,8 @@ pub mod acl;
 mod agent;
 mod attribute_change;
 mod background;
+#[cfg(feature = "internal")]
+pub mod batches;
 mod boot_time;
 mod cancel;
 mod config;

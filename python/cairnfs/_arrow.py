@@ -31,12 +31,11 @@ class ArrowAdapter(FSSpecHandler):  # type: ignore[misc]
         self.fs.rm_file(path)
 
     def delete_dir(self, path: str) -> None:
-        self.fs._client.remove_tree(self._directory(path))
+        self.fs._client.remove_all([self._directory(path)], are_trees=True)
 
     def _delete_dir_contents(self, path: str, missing_dir_ok: bool) -> None:
         if not missing_dir_ok or self.fs.exists(path):
-            for entry in self.fs.ls(self._directory(path)):
-                self.fs._client.remove_tree(entry)
+            self.fs._client.remove_all(self.fs.ls(self._directory(path)), are_trees=True)
 
     def move(self, src: str, dest: str) -> None:
         self.fs._client.rename(self.normalize_path(src), self.normalize_path(dest))

@@ -265,10 +265,12 @@ class CairnFileSystem(AbstractFileSystem):  # type: ignore[misc]
     ) -> None:
         """Removes files, and with `recursive` each tree in one step."""
         _check_depth(maxdepth)
-        for name in sorted(self._matches(path, maxdepth), reverse=True):
-            if recursive and maxdepth is None:
-                self._client.remove_tree(name)
-            elif recursive and self._type(name, follow=False) == "directory":
+        names = sorted(self._matches(path, maxdepth), reverse=True)
+        if not recursive or maxdepth is None:
+            self._client.remove_all(names, recursive)
+            return
+        for name in names:
+            if self._type(name, follow=False) == "directory":
                 for entry in reversed(self._client.walk(name, maxdepth)):
                     if entry["type"] != "directory":
                         self.rm_file(entry["name"])
@@ -299,8 +301,12 @@ class CairnFileSystem(AbstractFileSystem):  # type: ignore[misc]
             targets = [self._strip_protocol(path2)]
         if not len(sources) == len(targets) == len(set(targets)):
             raise ValueError(f"each of the {len(sources)} sources needs a target of its own")
-        for source, target in zip(sources, targets, strict=True):
+        moves = list(zip(sources, targets, strict=True))
+        # A list keeps its order, because it may end with a marker. The first move creates the directory.
+        ordered = 1 if isinstance(path1, str | os.PathLike) and not isinstance(path2, list) else len(moves)
+        for source, target in moves[:ordered]:
             self._transfer(self._client.rename, source, target)
+        self._client.rename_all(moves[ordered:])
 
     def copy(self, path1: Any, path2: Any, recursive: bool = False, *args: Any, **kwargs: Any) -> None:
         _refuse_ambiguous(self, path1, path2)

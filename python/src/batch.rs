@@ -1,10 +1,12 @@
-//! Reads many files, or ranges of them, with bounded concurrency and a result for each.
+//! Reads or changes many files at once, with bounded concurrency.
 
 use std::collections::HashMap;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 
+use cairn_client::batches::independent;
 use cairn_client::{Bytes, Error, ErrorCode, Failure, FileSystem, Reader, Result, Subject};
+use futures::future::join_all;
 use futures::{StreamExt, TryStreamExt, stream};
 use tokio::sync::OnceCell;
 
@@ -13,6 +15,21 @@ const READS_MAX: usize = 16;
 
 /// A path, with a start and an end as in a Python slice.
 pub(crate) type Request = (OsString, Option<i64>, Option<i64>);
+
+/// Sends independent changes at once, so that they share log entries. After a failure, it finishes
+/// only those that it has begun.
+pub(crate) async fn change<'a, T, R, F: Future<Output = Result<R>>>(
+    items: &'a [T],
+    path: impl Fn(&T) -> &[u8],
+    change: impl Fn(&'a T) -> F,
+) -> Result<()> {
+    for batch in independent(items, path) {
+        for result in join_all(batch.iter().map(&change)).await {
+            result?;
+        }
+    }
+    Ok(())
+}
 
 /// Fails as a whole if the cluster does not answer.
 pub(crate) async fn read(fs: &FileSystem, requests: &[Request]) -> Result<Vec<Result<Bytes>>> {

@@ -109,8 +109,37 @@ impl Client {
         call(py, &path, self.fs.get()?.unlink(&*path)).map(drop)
     }
 
-    fn remove_tree(&self, py: Python<'_>, path: OsString) -> PyResult<()> {
-        call(py, &path, self.fs.get()?.remove_tree(&*path)).map(drop)
+    fn remove_all(&self, py: Python<'_>, paths: Vec<OsString>, are_trees: bool) -> PyResult<()> {
+        let fs = self.fs.get()?;
+        let removed = batch::change(
+            &paths,
+            |it| it.as_bytes(),
+            |path| async move {
+                match are_trees {
+                    true => fs.remove_tree(&**path).await.map(drop),
+                    false => fs.unlink(&**path).await.map(drop),
+                }
+            },
+        );
+        call(
+            py,
+            paths.first().map_or_default(OsString::as_os_str),
+            removed,
+        )
+    }
+
+    fn rename_all(&self, py: Python<'_>, moves: Vec<(OsString, OsString)>) -> PyResult<()> {
+        let fs = self.fs.get()?;
+        let renamed = batch::change(
+            &moves,
+            |it| it.0.as_bytes(),
+            |(source, target)| fs.rename(&**source, &**target, RenameMode::Replace),
+        );
+        call(
+            py,
+            moves.first().map_or_default(|it| it.0.as_os_str()),
+            renamed,
+        )
     }
 
     fn rename(&self, py: Python<'_>, source: OsString, target: OsString) -> PyResult<()> {

@@ -1,11 +1,13 @@
 """Operations on names, their errors, and bad input."""
 
 import errno
+import json
 import os
 import random
 
 import cairnfs
 import pytest
+from cairn_rig import eventually
 from cairnfs import CairnFileSystem
 
 
@@ -85,6 +87,34 @@ def test_mv_renames_and_never_merges_two_sources(fs, top):
     fs.mv(f"{top}/b/a/*", f"{top}/c")
     fs.mv([f"{top}/c/f"], [f"{top}/b/f"])
     assert fs.find(top) == [f"{top}/b/f"] and fs.info(f"{top}/b/f")["ino"] == inode
+
+
+def test_the_matches_of_a_pattern_share_log_entries(fs, top, cluster):
+    def entries_of(change, *arguments):
+        before = json.loads(cluster.dfs("status", "--json"))["applied_index"]
+        change(*arguments)
+        return json.loads(cluster.dfs("status", "--json"))["applied_index"] - before
+
+    def shares_entries():
+        fs.makedirs(f"{top}/a", exist_ok=True)
+        cluster.dfs("touch", *(f"{top}/a/{number}" for number in range(300)))
+        moved = entries_of(fs.mv, f"{top}/a/*", f"{top}/b")
+        assert (fs.ls(f"{top}/a"), len(fs.ls(f"{top}/b"))) == ([], 300)
+        removed = entries_of(fs.rm, f"{top}/b/*")
+        assert fs.find(top) == []
+        return max(moved, removed) <= 75
+
+    eventually(shares_entries)
+
+
+def test_a_list_of_moves_ends_at_its_first_failure(fs, top):
+    fs.pipe({f"{top}/a/part": b"1", f"{top}/a/_SUCCESS": b""})
+    sources = [f"{top}/a/{name}" for name in ("part", "missing", "_SUCCESS")]
+    pytest.raises(FileNotFoundError, fs.mv, sources, f"{top}/b/")
+    assert fs.find(top) == [f"{top}/a/_SUCCESS", f"{top}/b/part"]
+    with pytest.raises(FileNotFoundError) as raised:
+        fs.rm(sources[1:])
+    assert raised.value.filename == sources[1]
 
 
 def test_trees_are_summed_and_removed_without_following_links(fs, top, cluster):

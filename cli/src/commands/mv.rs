@@ -3,13 +3,13 @@
 use std::ffi::OsString;
 use std::io::{self, Write};
 
+use cairn_client::batches::independent;
 use cairn_client::{Attributes, FileSystem, normalise};
 use cairn_protocol::messages::common::Location;
 use cairn_protocol::messages::operation::{OperationKind, Precondition, Rename, RenameMode};
 use clap::Args;
 use futures::future::join_all;
 
-use crate::batches::independent;
 use crate::operands::{Destination, confirmed, expand_guarded, is_tree, no_slash};
 use crate::output::escape;
 use crate::paths::base_name;

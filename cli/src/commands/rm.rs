@@ -4,13 +4,13 @@ use std::ffi::OsString;
 use std::io::{self, Write};
 
 use anyhow::bail;
+use cairn_client::batches::independent;
 use cairn_client::walk::{Step, Walk};
 use cairn_client::{Attributes, Place};
 use cairn_protocol::ErrorCode;
 use clap::Args;
 use futures::future::join_all;
 
-use crate::batches::independent;
 use crate::operands::{confirmed, expand_guarded};
 use crate::output::{escape, is_directory};
 use crate::session::Session;

@@ -3,6 +3,7 @@
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 
+use cairn_client::batches::independent;
 use cairn_client::glob;
 use cairn_client::{AttributeChange, Error};
 use cairn_protocol::ErrorCode;
@@ -12,7 +13,6 @@ use clap::Args;
 use futures::future::join_all;
 use jiff::ZonedDateTime;
 
-use crate::batches::independent;
 use crate::instant::parse_file_time;
 use crate::operands::{about_new, expand, no_slash};
 use crate::output::escape;

@@ -42,7 +42,6 @@ const CRATES: &[Crate] = &[
             &["paths"],
             &["instant", "uri"],
             &[
-                "batches",
                 "crew",
                 "local_file",
                 "mode",
@@ -93,7 +92,7 @@ const CRATES: &[Crate] = &[
             &["session"],
             &["rpc"],
             &["agent", "discovery"],
-            &["attribute_change", "background", "config"],
+            &["attribute_change", "background", "batches", "config"],
             // An error names its path in normal form, and checking a path can fail.
             &["error", "path"],
             &["acl"],

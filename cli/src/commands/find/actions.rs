@@ -4,6 +4,7 @@
 
 use std::io::Write;
 
+use cairn_client::batches::BATCH_MAX;
 use cairn_client::walk::{Found, Walk};
 use cairn_client::{Error, ErrorCode, Place};
 use cairn_protocol::ids::InodeId;
@@ -11,7 +12,6 @@ use futures::future::join_all;
 
 use super::condition::Facts;
 use super::expression::{Action, Search};
-use crate::batches::BATCH_MAX;
 use crate::output::{JsonArray, escape, is_directory, json_attributes};
 use crate::paths::base_name;
 use crate::session::{Session, about};

@@ -4,13 +4,13 @@
 
 use std::collections::BTreeSet;
 
-use cairn_client::normalise;
+use crate::path::normalise;
 
 /// Most paths in a batch.
-pub(crate) const BATCH_MAX: usize = 256;
+pub const BATCH_MAX: usize = 256;
 
 /// Splits `items` into runs whose paths are distinct and of one depth, so that none contains another.
-pub(crate) fn independent<T>(items: &[T], path: impl Fn(&T) -> &[u8]) -> Vec<&[T]> {
+pub fn independent<T>(items: &[T], path: impl Fn(&T) -> &[u8]) -> Vec<&[T]> {
     let (mut batches, mut rest) = (Vec::new(), items);
     while !rest.is_empty() {
         let (mut seen, mut depth) = (BTreeSet::new(), None);
