@@ -154,6 +154,16 @@ def _timed_on_mounts(target: Target, mounts: int, script: str) -> float:
             target.system.unmount(path)
 
 
+def after_listing(directory: str, probe: Probe) -> Probe:
+    """Another mount lists a directory first."""
+
+    def measure(target: Target) -> Sequence[float]:
+        _timed_on_mounts(target, 1, f'ls "$0/{directory}"')
+        return probe.measure(target)
+
+    return Probe(probe.figures, measure)
+
+
 def creates_from_mounts(mounts: int, each: int) -> Probe:
     """The rate at which several mounts together create files in one directory."""
 

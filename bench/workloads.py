@@ -11,6 +11,7 @@ from dataclasses import dataclass
 
 from probes import (
     Probe,
+    after_listing,
     creates_from_mounts,
     fsops,
     java,
@@ -103,6 +104,35 @@ def small(sizes: Sizes) -> Iterator[Workload]:
             fsops("create-fsync", synced, threads, count),
             before=f"mkdir {synced}",
         )
+
+
+def ordinary(sizes: Sizes) -> Iterator[Workload]:
+    count, crowd = sizes.files, sizes.scaled(25_000)
+
+    def create(directory: str) -> Probe:
+        return fsops("create", directory, 1, count)
+
+    yield Workload(
+        f"Create {count:,} files of 4 KiB in a new directory", create("new"), "mkdir new", required=True
+    )
+    yield Workload("Overwrite them", fsops("overwrite", "new", 1, count))
+    yield Workload("Overwrite them, cold", fsops("overwrite", "new", 1, count), cold=True)
+    yield Workload(
+        "Create them with an extended attribute",
+        fsops("create-xattr", "labelled", 1, count),
+        "mkdir labelled",
+    )
+    yield Workload(
+        "Create them below a default ACL", create("team"), "mkdir team; setfacl -d -m g:4321:rwx team"
+    )
+    yield Workload(
+        "Create them after another mount's listing",
+        after_listing("listed", create("listed")),
+        "mkdir listed; touch listed/first",
+        not_on=("local",),
+    )
+    fill = f"mkdir large; cd large; seq -f old%g {crowd} | xargs touch; sync ."
+    yield Workload(f"Create them among {crowd:,} names, cold", create("large"), fill, cold=True)
 
 
 def names(sizes: Sizes) -> Iterator[Workload]:
@@ -236,6 +266,23 @@ def java_names(sizes: Sizes) -> Iterator[Workload]:
         yield Workload("", probe, required=True)
     for title, probe in probes.items():
         yield Workload(title, probe, required=True)
+
+
+def java_daily(sizes: Sizes) -> Iterator[Workload]:
+    """The calls of HBase, Parquet and Spark, on one thread."""
+    files, count = sizes.scaled(500, least=8), sizes.scaled(3000)
+    probes = {
+        "Write a record and `hflush`": java("hflush", count, 1),
+        "Write a record and `hsync`": java("hsync", count, 1),
+        "Seek and read 4 KiB": java("seek", count, 1),
+        f"List {files:,} files": java("list", sizes.scaled(1000), 1),
+        "List them with locations": java("list-located", sizes.scaled(200), 1),
+    }
+    # The untimed round also lets the JVMs compile these calls.
+    for probe in (java("write", 1, 1), java("create", files, 8), *probes.values()):
+        yield Workload("", probe, required=True)
+    for title, probe in probes.items():
+        yield Workload(title, probe)
 
 
 def java_client(sizes: Sizes) -> Iterator[Workload]:

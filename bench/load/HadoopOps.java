@@ -24,6 +24,7 @@ import org.apache.hadoop.fs.Path;
 public final class HadoopOps {
   private static final int PAGE = 4096;
   private static final Path LARGE = new Path("/java/large");
+  private static final Path SMALL = new Path("/java/small");
 
   private interface Step {
     void run(int index) throws IOException;
@@ -70,7 +71,7 @@ public final class HadoopOps {
 
   private void work(String operation, int first, int count, int stride) {
     // Random reads and logs keep one stream per thread.
-    try (FSDataInputStream large = operation.equals("pread") ? fs.open(LARGE) : null;
+    try (FSDataInputStream large = operation.matches("pread|seek") ? fs.open(LARGE) : null;
         FSDataOutputStream log = operation.matches("hflush|hsync") ? fs.create(path(operation, first)) : null) {
       Step step = step(operation, large, log);
       for (int index = first; index < count; index += stride) {
@@ -90,6 +91,9 @@ public final class HadoopOps {
       case "hsync" -> index -> withRecord(log).hsync();
       case "scan" -> index -> scan();
       case "pread" -> index -> large.readFully(ThreadLocalRandom.current().nextLong(pages) * PAGE, new byte[PAGE]);
+      case "seek" -> index -> seekAndRead(large, ThreadLocalRandom.current().nextLong(pages) * PAGE);
+      case "list" -> index -> check(fs.listStatus(SMALL).length == files, operation);
+      case "list-located" -> index -> listLocated();
       case "create" -> index -> create(path("small", index));
       case "read" -> index -> read(path("small", index));
       case "stat" -> index -> check(fs.getFileStatus(path("small", index % files)).getLen() == PAGE, operation);
@@ -104,6 +108,19 @@ public final class HadoopOps {
   private static FSDataOutputStream withRecord(FSDataOutputStream log) throws IOException {
     log.write(new byte[200]);
     return log;
+  }
+
+  private static void seekAndRead(FSDataInputStream input, long offset) throws IOException {
+    input.seek(offset);
+    input.readFully(new byte[PAGE]);
+  }
+
+  private void listLocated() throws IOException {
+    int count = 0;
+    for (var entries = fs.listLocatedStatus(SMALL); entries.hasNext(); count++) {
+      check(entries.next().getBlockLocations()[0].getHosts().length > 0, "list-located");
+    }
+    check(count == files, "list-located");
   }
 
   private static Path path(String directory, int index) {

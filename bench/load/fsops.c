@@ -1,6 +1,7 @@
 // fsops OPERATION PATH THREADS LIMIT: repeats a file operation on several threads and prints operations per second.
 //
 //   create create-fsync stat read unlink   LIMIT files of 4 KiB in the directory PATH
+//   create-xattr overwrite                 the same with an extended attribute, or with O_TRUNC
 //   mkdir rename rmdir                     LIMIT directories in the directory PATH
 //   extend                                 LIMIT writes of 8 KiB to the new file PATH, each followed by fstat
 //   pread pwrite                           random pages of the file PATH for LIMIT ms; each write is fsynced
@@ -18,6 +19,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/stat.h>
+#include <sys/xattr.h>
 #include <time.h>
 #include <unistd.h>
 
@@ -73,17 +75,24 @@ static const char *entry(char name[PATH_MAX], char prefix, long index) {
     return name;
 }
 
-static void create_file(struct worker *worker, long index, bool durable) {
+enum extra { NOTHING, FSYNC, XATTR };
+
+static void write_file(struct worker *worker, long index, int flags, enum extra extra) {
     char name[PATH_MAX];
-    int file = open_or_exit(entry(name, 'f', index), O_CREAT | O_EXCL | O_WRONLY);
+    int file = open_or_exit(entry(name, 'f', index), flags | O_WRONLY);
     check_length(write(file, worker->buffer, PAGE), PAGE, "write", name);
-    if (durable) check(fsync(file) == 0, "fsync", name);
+    if (extra == FSYNC) check(fsync(file) == 0, "fsync", name);
+    if (extra == XATTR) check(fsetxattr(file, "user.origin", "bench", 5, 0) == 0, "fsetxattr", name);
     check(close(file) == 0, "close", name);
 }
 
-static void do_create(struct worker *worker, long index) { create_file(worker, index, false); }
+static void do_create(struct worker *worker, long index) { write_file(worker, index, O_CREAT | O_EXCL, NOTHING); }
 
-static void do_create_fsync(struct worker *worker, long index) { create_file(worker, index, true); }
+static void do_create_fsync(struct worker *worker, long index) { write_file(worker, index, O_CREAT | O_EXCL, FSYNC); }
+
+static void do_create_xattr(struct worker *worker, long index) { write_file(worker, index, O_CREAT | O_EXCL, XATTR); }
+
+static void do_overwrite(struct worker *worker, long index) { write_file(worker, index, O_TRUNC, NOTHING); }
 
 static void do_stat(struct worker *worker, long index) {
     (void)worker;
@@ -150,6 +159,8 @@ static void do_pwrite(struct worker *worker, long index) {
 static const struct operation operations[] = {
     {"create", do_create, IN_DIRECTORY, true},
     {"create-fsync", do_create_fsync, IN_DIRECTORY, true},
+    {"create-xattr", do_create_xattr, IN_DIRECTORY, true},
+    {"overwrite", do_overwrite, IN_DIRECTORY, true},
     {"stat", do_stat, IN_DIRECTORY, false},
     {"read", do_read, IN_DIRECTORY, false},
     {"unlink", do_unlink, IN_DIRECTORY, true},

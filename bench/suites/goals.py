@@ -2,8 +2,10 @@
 
 disks    a datanode with four slow disks, against one such disk
 hadoop   Hadoop's client: three namenodes against HDFS with HA, and one against one NameNode
+daily    its flushes, seeks and listings, against HDFS with one NameNode
 distant  its streams through a gateway that is 5 ms from the datanodes, at half the full scale
 synced   synced writes and SQLite, against CephFS
+ordinary small files in directories that are large, visited or have an ACL, and overwrites, against MooseFS
 sharing  creates from eight mounts, and the delay until a second mount sees a change
 modes    a mount without a journal and with `wsync`, at a quarter of the full scale
 
@@ -76,6 +78,11 @@ SECTIONS = {
             Goal("cairn", "hdfs", 1, _STREAMS),
         ],
     ),
+    "daily": Section(
+        "batch",
+        [workloads.java_daily],
+        [Goal("cairn", "hdfs", 1.5, "hflush"), Goal("cairn", "hdfs", 1.2, "hsync|^Seek|^List")],
+    ),
     "distant": Section(
         "batch", [workloads.java_streams], [Goal("cairn-distant", "cairn-distant@baseline", 2)], scale=0.5
     ),
@@ -85,6 +92,7 @@ SECTIONS = {
         [Goal("cairn", "cephfs", 1.5)],
         titles="fsync|SQLite",
     ),
+    "ordinary": Section("mount", [workloads.ordinary], [Goal("cairn", "moosefs", 2)]),
     "sharing": Section(
         "mount",
         [workloads.sharing, workloads.coherence],
