@@ -252,6 +252,11 @@ impl MountedFs {
                     self.ledger.fence(inode, Fence::UntilRewritten);
                 }
             }
+            // A read that raced with the close of a rewrite may have cached the old extents.
+            let rewritten = done.iter().filter(|it| it.entry.content.is_some());
+            for file in rewritten.filter_map(|it| self.client.opened_file(it.entry.truncated()?)) {
+                file.invalidate();
+            }
             self.write_behind.checkpoint(&done).await;
             self.write_behind.complete(done, &result, !batch.is_empty());
         }

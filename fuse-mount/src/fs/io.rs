@@ -25,26 +25,32 @@ impl MountedFs {
     /// Reads `length` bytes, or fewer at the end of the file.
     pub async fn read(&self, inode: InodeId, offset: u64, length: usize) -> Outcome<Bytes> {
         self.check_locks(inode).await?;
-        if self.write_behind.is_committed(inode) {
-            if let Some(recent) = self.read_recent(inode, offset, length) {
-                self.note_read(inode);
-                return Ok(recent);
+        let read = loop {
+            if self.write_behind.is_committed(inode) {
+                if let Some(recent) = self.read_recent(inode, offset, length) {
+                    self.note_read(inode);
+                    return Ok(recent);
+                }
+                self.downgrade(inode).await?;
             }
-            self.downgrade(inode).await?;
-        }
-        let file = self.file(inode)?;
-        let read = match self.read_prefetched(&file, offset, length).await {
-            Some(read) => read,
-            None => match file.read(offset, length).await.map_err(to_errno) {
-                // A concurrent close has moved the data to the log.
+            let file = self.file(inode)?;
+            let read = match self.read_prefetched(&file, offset, length).await {
+                Some(read) => Ok(read),
+                None => file.read(offset, length).await.map_err(to_errno),
+            };
+            // A concurrent close has moved the data to the log, so the cluster's answer is outdated.
+            if self.write_behind.is_committed(inode) {
+                continue;
+            }
+            match read {
+                // That data may have been committed by now.
                 Err(Errno::ENOENT) => {
                     self.flush_inode(inode).await?;
-                    Box::pin(file.read(offset, length))
-                        .await
-                        .map_err(to_errno)?
+                    let again = Box::pin(file.read(offset, length)).await;
+                    break again.map_err(to_errno)?;
                 }
-                read => read?,
-            },
+                read => break read?,
+            }
         };
         // The read may have been slow, and a new holder of the lock may have written these bytes.
         self.check_locks(inode).await?;
@@ -76,7 +82,7 @@ impl MountedFs {
 
     /// Reads without a network request, if that is possible. Blocks on disk I/O.
     pub fn read_here(&self, inode: InodeId, offset: u64, length: usize) -> Option<Bytes> {
-        if !self.client.has_certain_locks(inode) {
+        if !self.client.has_certain_locks(inode) || self.write_behind.is_committed(inode) {
             return None;
         }
         let read = self.file(inode).ok()?.read_here(offset, length)?;

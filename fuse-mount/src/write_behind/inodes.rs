@@ -341,6 +341,12 @@ impl WriteBehind {
         }
         attributes.ctime_ns = now;
         let changed = attributes.clone();
+        // New content would be committed ahead of the change that protects it.
+        let restricts =
+            before.0 & !changed.mode != 0 || (before.1, before.2) != (changed.uid, changed.gid);
+        if restricts && own.history == ContentHistory::Emptied {
+            own.history = ContentHistory::Committed;
+        }
         let mut entry = entry(OperationKind::SetAttributes(set), now);
         (entry.expected.mode, entry.expected.uid, entry.expected.gid) = before;
         let receipt = state.push(permit, entry, Vec::new());

@@ -49,6 +49,7 @@ pub(super) fn keep_ended(
         reserved_next: session.reserved_next,
         reserved_end: session.reserved_end,
         journal_position: session.journal_position,
+        first_replayed: session.first_replayed,
         silenced_ms: if txn.cluster().feature_level >= level::V0_5 {
             ctx.stamp.time_ms()
         } else {
@@ -206,13 +207,20 @@ pub(super) fn emptied_file(ctx: &Context, step: &OperationKind) -> Option<InodeI
 }
 
 /// Fails if a replay has used a step's position without giving the step its effect.
-pub(super) fn check_skipped(txn: &Txn, ctx: &Context, step: &Step) -> Result<(), OpError> {
+pub(super) fn check_skipped(
+    txn: &Txn,
+    ctx: &Context,
+    session: &SessionRecord,
+    (position, step): (u64, &Step),
+) -> Result<(), OpError> {
+    // The times prove nothing about a step that was sent at once: the mount's clock may be ahead.
+    let was_replayed = (1..=position).contains(&session.first_replayed);
     let file = |id| store::inode::get(txn, InodeId(id));
     let is_older = |file: &InodeRecord| inode::changed_ms(file) < step.at_ns / 1_000_000;
     let message = match &step.operation.kind {
         _ if ctx.stamp.level < level::V0_5 => return Ok(()),
         Some(OperationKind::Create(it))
-            if ctx.stamp.level >= level::V0_6
+            if was_replayed
                 && is_rewrite(it)
                 && file(it.location.inode)?.is_some_and(|it| {
                     is_older(&it) || (it.size, it.mtime_ns) == (0, step.at_ns)

@@ -450,6 +450,9 @@ pub struct SessionRecord {
     /// Its process is dead, and it remains only for its locks. Level 15.
     #[prost(bool, tag = "401")]
     pub is_retired: bool,
+    /// The first journaled step that another session has applied for it; 0 for none. From level 17.
+    #[prost(uint64, tag = "402")]
+    pub first_replayed: u64,
 }
 
 /// A datanode.

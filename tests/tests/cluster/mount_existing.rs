@@ -363,3 +363,35 @@ async fn a_guessed_delegation_yields_to_any_holder() {
     scene.other.try_delegate(session, &[free]).await.unwrap();
     scene.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_read_that_overlaps_a_rewrite_gets_one_whole_version() {
+    let scene = Scene::start().await;
+    let mount = &scene.mount;
+    scene.take().await;
+    let file = scene.inode("1").await.unwrap();
+    mount.open(file).await.unwrap();
+    let mut read = Box::pin(mount.read(file, 0, 100));
+    assert!(futures::poll!(&mut read).is_pending());
+    let handle = mount.new_handle();
+    mount.open(file).await.unwrap();
+    mount.opened_as(file, handle);
+    let empty = NewAttributes {
+        size: Some(0),
+        is_open: true,
+        ..NewAttributes::default()
+    };
+    mount.set_attributes(SUPERUSER, file, empty).await.unwrap();
+    mount.write(file, 0, "mine".into()).await.unwrap();
+    mount.flush_for(file, handle, 0).await.unwrap();
+    let overlapped = read.await.unwrap();
+    assert!(
+        overlapped == "content 1" || overlapped == "mine",
+        "{overlapped:?}"
+    );
+    // The recall ends the mount's own copy of the content.
+    assert_eq!(scene.other.read_file(file).await.unwrap(), "mine");
+    assert!(mount.read_here(file, 0, 4).is_none_or(|it| it == "mine"));
+    assert_eq!(mount.read(file, 0, 100).await.unwrap(), "mine");
+    scene.stop().await;
+}

@@ -76,6 +76,7 @@ pub(super) fn apply(txn: &mut Txn, cmd: &OpenSession, ctx: &Context) -> Result<O
         reserved_next: 0,
         reserved_end: 0,
         journal_position: 0,
+        first_replayed: 0,
         is_retired: false,
     };
     store::SESSIONS.put(txn, id, &session);

@@ -40,10 +40,16 @@ pub(super) fn apply(
     for (index, step) in cmd.steps.iter().enumerate() {
         if let Some(JournalStep { position, .. }) = journal_step(ctx, index) {
             if position <= session.journal_position {
-                journal::check_skipped(txn, ctx, step)?;
+                journal::check_skipped(txn, ctx, &session, (position, step))?;
                 continue;
             }
             session.journal_position = position;
+            if ctx.stamp.level >= level::V0_6
+                && ctx.session != ctx.sender
+                && session.first_replayed == 0
+            {
+                session.first_replayed = position;
+            }
         }
         let before = txn.extents_counted();
         let done = take(txn, (index, step), ctx, &mut session, &mut budget);

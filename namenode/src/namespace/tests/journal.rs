@@ -4,11 +4,11 @@ use cairn_protocol::inode_handle::NamesInodes;
 use cairn_protocol::messages::common::Location;
 use cairn_protocol::messages::journal::{JournalBatch, JournalStep};
 use cairn_protocol::messages::operation::{
-    OperationKind, SetAttributes, Step, Truncate, WriteBehind,
+    Create, IfExists, OperationKind, SetAttributes, Step, Truncate, WriteBehind,
 };
 use cairn_protocol::{ErrorCode, level};
 
-use super::world::{World, mkdir, user};
+use super::world::{World, create, mkdir, user};
 use crate::namespace::command::{
     ClientCommand, CommandKind, ExpireSession, OpenSession, RaiseLevel,
 };
@@ -38,11 +38,21 @@ fn send_expecting(
     step: JournalStep,
     kind: OperationKind,
 ) -> Option<ErrorCode> {
+    send_dated(world, session, step, (kind, 0))
+}
+
+fn send_dated(
+    world: &mut World,
+    session: u64,
+    step: JournalStep,
+    (kind, at_ns): (OperationKind, u64),
+) -> Option<ErrorCode> {
     let unproved = Vec::from_iter(kind.named_inodes());
     let mut journal = JournalBatch::default();
     (journal.session, journal.steps) = (session, vec![step]);
     let steps = vec![Step {
         operation: kind.into(),
+        at_ns,
         ..Step::default()
     }];
     let command = CommandKind::Client(ClientCommand {
@@ -137,4 +147,29 @@ fn a_late_truncation_spares_newer_content_while_the_time_stands_still() {
         assert_eq!(send_expecting(&mut world, ended, step, resize(0)), code);
         assert_eq!(world.stat(&user(0), "/file").unwrap().size, size);
     }
+}
+
+#[test]
+fn an_applied_rewrite_is_no_conflict_although_the_clock_of_its_mount_was_ahead() {
+    let mut world = World::new();
+    let session = world.session;
+    world.command(CommandKind::RaiseLevel(RaiseLevel { level: level::V0_6 }));
+    assert_eq!(send(&mut world, session, 1, "/held"), None);
+    let file = world.create(&user(0), "/file").unwrap().attributes.inode;
+    let rewrite = OperationKind::Create(Create {
+        location: Location::inode(file.into()),
+        if_exists: IfExists::Truncate as i32,
+        size: 5,
+        ..create("")
+    });
+    let (mut step, dated) = (
+        JournalStep::default(),
+        (rewrite, world.now_ns + 1_000_000_000),
+    );
+    step.position = 2;
+    assert_eq!(send_dated(&mut world, session, step, dated.clone()), None);
+    world.command(CommandKind::ExpireSession(ExpireSession { session }));
+    world.session = world.open_session(9);
+    assert_eq!(send_dated(&mut world, session, step, dated), None);
+    assert_eq!(world.stat(&user(0), "/file").unwrap().size, 5);
 }

@@ -7,7 +7,7 @@ use cairn_fuse_mount::{Errno, NewAttributes};
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::operation::XattrMode;
 
-use super::{SUPERUSER, Scene, flushing, kept};
+use super::{SUPERUSER, Scene, flushing, kept, mode, only_journal};
 
 impl Scene {
     async fn inode(&self, name: &str) -> InodeId {
@@ -185,4 +185,24 @@ async fn a_replay_sets_an_attribute_unless_another_client_has_changed_the_file()
     );
     assert_eq!(scene.stored_label(own).await, b"mine");
     assert_eq!(scene.stored_label(contended).await, b"theirs");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn new_content_is_not_journaled_ahead_of_the_mode_that_protects_it() {
+    let mut scene = Scene::new(true).await;
+    let (mount, a) = (scene.holder.mount.clone(), scene.inode("a").await);
+    let handle = scene.begin_rewrite(a).await;
+    mount
+        .set_attributes(SUPERUSER, a, mode(0o600))
+        .await
+        .unwrap();
+    mount.write(a, 0, "secret".into()).await.unwrap();
+    flushing(&mut scene.flusher, mount.flush_for(a, handle, 0))
+        .await
+        .unwrap();
+    let files = fs::read_dir(only_journal(scene.journals.path()).path()).unwrap();
+    let mut contents = files.map(|it| fs::read(it.unwrap().path()).unwrap());
+    let has_content = contents.any(|it| it.windows(6).any(|it| it == b"secret"));
+    assert!(!has_content);
+    assert_eq!(scene.other.read_file(a).await.unwrap(), "secret");
 }
