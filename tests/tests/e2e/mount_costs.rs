@@ -436,3 +436,30 @@ fn rewrites_and_extended_attributes_share_commits() {
     }
     mounted.unmount();
 }
+
+#[test]
+fn a_job_shares_commits_in_a_large_directory_that_another_client_made() {
+    if !can_mount() {
+        return;
+    }
+    let work = tempfile::tempdir().expect("a directory");
+    let port = free_ports().to_string();
+    let cluster = Cluster::up(&work, &["--http", &port]);
+    cluster.run(["mkdir", "/large"]).ok();
+    let old = (0..20_001).map(|number| format!("/large/{number}"));
+    cluster
+        .run(["touch".to_owned()].into_iter().chain(old))
+        .ok();
+    let mounted = Mounted::on(&cluster, work.path().join("mnt"), &[]);
+    let (directory, mut rounds) = (mounted.path().join("large"), 0);
+    eventually("100 files take at most 50 requests", || {
+        rounds += 1;
+        let before = requests(&port, "Mutate");
+        (0..100).for_each(|number| write_in_pieces(&directory.join(format!("{rounds}-{number}"))));
+        shell(&directory, "sync .");
+        requests(&port, "Mutate") - before <= 50
+    });
+    let listed = cluster.run(["ls", "/large"]).text();
+    assert_eq!(listed.lines().count(), 20_001 + 100 * rounds);
+    mounted.unmount();
+}
