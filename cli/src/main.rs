@@ -13,6 +13,7 @@
 //! Exit status: 0 all done, 1 something failed and was named on standard error, 2 the command line makes no sense,
 //! 130 interrupted, 141 nobody reads standard output any more.
 
+mod allocator;
 mod arguments;
 mod cluster;
 mod cluster_paths;
@@ -81,9 +82,6 @@ fn main() -> ExitCode {
     }
     let matches = matches.unwrap_or_else(|error| with_whole_usage(error, &line).exit());
     let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
-    if matches.subcommand_name() == Some("mount") {
-        cairn_fuse_mount::limit_heaps();
-    }
     let runtime = match tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()

@@ -60,5 +60,4 @@ pub use mount::{
     serving_instance,
 };
 pub use snapshot::{BackupFiles, SnapshotFs};
-pub use sys::limit_heaps;
 pub use write_behind::replay::{NoResponse, Replay, replay};

@@ -2,7 +2,7 @@
 
 #![expect(
     unsafe_code,
-    reason = "these calls name descriptors by number, or are glibc's own"
+    reason = "these calls name descriptors by number, or have no safe form"
 )]
 
 use std::fs::File;
@@ -19,16 +19,6 @@ fn check(result: libc::c_int) -> io::Result<()> {
     match result {
         ..0 => Err(io::Error::last_os_error()),
         _ => Ok(()),
-    }
-}
-
-/// Limits glibc to two heaps. Call it before any thread starts. The mount's threads take turns at
-/// allocating the buffers of writes, and a heap for each would keep several times the budget.
-pub fn limit_heaps() {
-    // SAFETY: the call takes no pointer. If it fails, the default stays.
-    #[cfg(target_env = "gnu")]
-    unsafe {
-        libc::mallopt(libc::M_ARENA_MAX, 2);
     }
 }
 

@@ -42,6 +42,7 @@ const CRATES: &[Crate] = &[
             &["paths"],
             &["instant", "uri"],
             &[
+                "allocator",
                 "crew",
                 "local_file",
                 "mode",
