@@ -204,5 +204,6 @@ async fn new_content_is_not_journaled_ahead_of_the_mode_that_protects_it() {
     let mut contents = files.map(|it| fs::read(it.unwrap().path()).unwrap());
     let has_content = contents.any(|it| it.windows(6).any(|it| it == b"secret"));
     assert!(!has_content);
+    scene.end_session().await;
     assert_eq!(scene.other.read_file(a).await.unwrap(), "secret");
 }
