@@ -35,6 +35,9 @@ impl MountedFs {
         inode: InodeId,
         new: NewAttributes,
     ) -> Outcome<Attributes> {
+        let shortens = |size| self.inodes.file(inode).is_some_and(|it| size < it.size());
+        let _truncation = (new.size.is_some_and(shortens))
+            .then(|| self.truncations.begin(inode, Thread::current()));
         if new.size == Some(0) {
             // The kernel sends `O_TRUNC` after the open, and without its handle.
             if !new.is_open {

@@ -21,6 +21,7 @@ impl MountedFs {
         let was_claimed = self.inodes.close(inode);
         if !self.inodes.is_open(inode) {
             self.write_behind.end_hold(inode);
+            self.truncations.forget(inode);
         }
         if was_claimed {
             Box::pin(self.release_claim(inode)).await;

@@ -10,6 +10,7 @@ use tokio::time::timeout;
 use super::MountedFs;
 use super::admission::Admission;
 use super::file::PAGE_BYTES_MIN;
+use crate::caller::Thread;
 use crate::coherence::invalidate::Invalidation;
 use crate::errno::{Errno, Outcome, to_errno};
 use crate::ledger::Publication;
@@ -77,6 +78,9 @@ impl MountedFs {
             }
             all = [all, more].concat().into();
         }
+        if all.len() < length {
+            Box::pin(self.truncations.wait(inode, Thread::current())).await;
+        }
         Ok(all)
     }
 
@@ -101,6 +105,7 @@ impl MountedFs {
 
     /// Buffers a write.
     pub async fn write(&self, inode: InodeId, offset: u64, bytes: Bytes) -> Outcome<()> {
+        self.truncations.forget(inode);
         let taken = self.admit_and_buffer(inode, offset, bytes).await;
         if taken.is_err() {
             self.inodes.note_refused(inode);

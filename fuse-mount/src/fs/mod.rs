@@ -48,6 +48,7 @@ mod sqlite_shm;
 mod stall;
 mod sync;
 mod trash;
+mod truncations;
 mod walk;
 mod xattr;
 
@@ -132,6 +133,7 @@ pub struct MountedFs {
     pub(crate) ledger: Arc<Ledger>,
     free_space: FreeSpace,
     write_budgets: WriteBudgets,
+    truncations: truncations::Truncations,
     small_files: SmallFileCache,
     shared: SharedDelegations,
     /// The inodes whose changes the mount subscribes to.
@@ -206,6 +208,7 @@ impl MountedFs {
 
             free_space: FreeSpace::default(),
             write_budgets: WriteBudgets::default(),
+            truncations: truncations::Truncations::default(),
             small_files: SmallFileCache::new(cache_bytes / 4),
             walk: std::sync::Mutex::default(),
             listing_ahead: tokio::sync::Mutex::default(),
