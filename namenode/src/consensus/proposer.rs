@@ -3,7 +3,7 @@
 //! One task collects. While few batches are in flight a command goes at once; when the log is busy, those that arrive meanwhile
 //! share the next entry, so that the batch grows with the load and an idle cluster answers without delay. An entry costs the members
 //! as much as dozens of commands, most of it for waking threads, so a crowd of callers is kept together: while an entry of many is on
-//! its way the next one waits to be as large, and when it has been answered its callers are waited for a moment, for they are about
+//! its way the next one waits to be larger, and when it has been answered its callers are waited for a moment, for they are about
 //! to come back. The leader's clock is read here, once for each entry, and nowhere else in what is proposed.
 
 use std::sync::Arc;
@@ -161,7 +161,7 @@ impl Crowd {
             return Due::Now;
         }
         if in_flight > 0 {
-            return match self.sent >= CROWD && there < self.sent {
+            return match self.sent >= CROWD && there <= self.sent {
                 true => Due::Never,
                 false => Due::Now,
             };
@@ -363,8 +363,8 @@ mod tests {
     async fn a_crowd_is_kept_together_and_waited_for_a_moment() {
         let mut crowd = Crowd::default();
         crowd.sent(64);
-        assert_eq!(crowd.due(&gathered(63), 1), Due::Never);
-        assert_eq!(crowd.due(&gathered(64), 1), Due::Now);
+        assert_eq!(crowd.due(&gathered(64), 1), Due::Never);
+        assert_eq!(crowd.due(&gathered(65), 1), Due::Now);
         crowd.answered(64, &gathered(0));
         let until = Instant::now() + CROWD_RETURNS;
         assert_eq!(crowd.due(&gathered(1), 0), Due::At(until));
@@ -384,6 +384,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn eight_callers_in_two_groups_join_one_entry() {
         let mut crowd = Crowd::default();
+        crowd.sent(4);
+        assert_eq!(crowd.due(&gathered(4), 1), Due::Never);
         crowd.answered(4, &gathered(4));
         assert_ne!(crowd.due(&gathered(5), 0), Due::Now);
         assert_eq!(crowd.due(&gathered(6), 0), Due::Now);
