@@ -18,8 +18,9 @@ use crate::rpc::interest::Interest;
 const LINGER: Duration = Duration::from_millis(2);
 /// The same for inodes that this client has created, whose changes arrive in the meantime.
 const CREATION_LINGER: Duration = Duration::from_millis(50);
-/// How long a poll with batched directories waits.
-const BATCH_WAIT: Duration = Duration::from_millis(20);
+/// How long a poll with batched directories waits. Each mount that caches a busy directory costs
+/// the leader one poll in this time.
+const BATCH_WAIT: Duration = Duration::from_millis(50);
 /// How long a watch reads the whole feed after a namenode has refused its subscription.
 const REFUSAL_PAUSE: Duration = Duration::from_secs(600);
 

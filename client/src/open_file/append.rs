@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use cairn_protocol::ErrorCode;
-use cairn_protocol::messages::common::Location;
+use cairn_protocol::messages::common::{Attributes, Location};
 use cairn_protocol::messages::operation::{Commit, CommitPlace, OperationKind};
 
 use super::OpenFile;
@@ -17,11 +17,18 @@ impl OpenFile {
     /// where. Committed when it returns, and on disk after [`OpenFile::sync`].
     /// Not cancel-safe: the bytes may be there or not.
     pub async fn append(&self, bytes: Bytes) -> Result<u64> {
+        let (offset, _) = self.append_with_attributes(bytes).await?;
+        Ok(offset)
+    }
+
+    /// Also returns the attributes after the commit. Appending no bytes commits nothing.
+    #[doc(hidden)]
+    pub async fn append_with_attributes(&self, bytes: Bytes) -> Result<(u64, Option<Attributes>)> {
         let inner = self.inner();
         let _order = inner.unless_cancelled(inner.order.write()).await?;
         inner.flush().await?;
         if bytes.is_empty() {
-            return Ok(self.size());
+            return Ok((self.size(), None));
         }
         let commit = |extents| {
             OperationKind::Commit(Commit {
@@ -45,7 +52,7 @@ impl OpenFile {
         let outcome = self.record_lost_appends(outcome)?;
         inner.unsynced.committed(0, &outcome);
         inner.changed(&outcome.attributes);
-        Ok(outcome.offset_in_file)
+        Ok((outcome.offset_in_file, Some(outcome.attributes)))
     }
 
     pub(crate) fn has_unsynced_appends(&self) -> bool {

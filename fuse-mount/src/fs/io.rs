@@ -222,10 +222,19 @@ impl MountedFs {
         self.check_locks(inode).await?;
 
         let clearance = self.barrier(Publication::NOTHING, &[inode]).await?;
-        let append = async { self.file(inode)?.append(bytes).await.map_err(to_errno) };
-        let appended = self.change_inode(clearance, inode, append).await?;
+        let asked = self.tracker.seq();
+        let append = async {
+            let file = self.file(inode)?;
+            file.append_with_attributes(bytes).await.map_err(to_errno)
+        };
+        let (offset, attributes) = self.change_inode(clearance, inode, append).await?;
         self.inodes.changes(inode);
-        Ok(appended)
+        // The kernel requests them before the next open. It holds the inode's lock during a write,
+        // so no other change by this mount has come in between.
+        if let Some(attributes) = attributes {
+            self.tracker.change_guard(asked).remember(&attributes);
+        }
+        Ok(offset)
     }
 
     /// Appends to an exclusive file, whose size only this mount changes. Returns the offset, or

@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::Write;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use rustix::fs::XattrFlags;
@@ -364,6 +365,30 @@ fn a_second_mount_sees_a_change_without_a_query_and_never_goes_back() {
             let opened = File::open(&theirs).expect("open");
             assert_eq!(opened.metadata().expect("stat").len(), size + 3);
         }
+    });
+}
+
+#[test]
+fn the_attributes_after_an_append_cost_no_query_and_hide_no_later_change() {
+    with_two_mounts(|work, port| {
+        let (ours, theirs) = (work.join("a/log"), work.join("b/log"));
+        let _open_elsewhere = File::create_new(&theirs).expect("create");
+        let mut log = File::options().append(true).open(&ours).expect("open");
+        let seen = || fs::metadata(&ours).expect("stat");
+        let mut size = 0;
+        eventually("the reply to an append answers a stat", || {
+            log.write_all(b"x").expect("append");
+            size += 1;
+            let before = requests(port, "Query");
+            assert_eq!(seen().len(), size);
+            requests(port, "Query") == before
+        });
+        log.write_all(b"x").expect("append");
+        shell(work, "chmod 600 a/log; ln a/log a/link");
+        assert_eq!((seen().mode() & 0o777, seen().nlink()), (0o600, 2));
+        log.write_all(b"x").expect("append");
+        shell(work, "printf y >> b/log");
+        eventually("the other append is seen", || seen().len() == size + 3);
     });
 }
 
