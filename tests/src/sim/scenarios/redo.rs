@@ -72,6 +72,8 @@ struct Round {
     /// The syncs that have returned without a commit.
     logged_syncs: Cell<u32>,
     must_die: Cell<bool>,
+    /// The mount waits with its death until it has bytes that are synced and not committed.
+    must_leave_notes: bool,
     is_dead: Cell<bool>,
     /// The mount died with bytes that were synced and not committed.
     has_left_notes: Cell<bool>,
@@ -83,6 +85,7 @@ pub(super) fn run(stage: &mut Stage) -> anyhow::Result<()> {
     for fault in FAULTS {
         let round = Rc::new(Round {
             name: format!("{fault:?}"),
+            must_leave_notes: rounds_with_notes == 0 && Some(&fault) == FAULTS.last(),
             ..Round::default()
         });
         run_round(stage, &round, fault, &mut rng).with_context(|| round.name.clone())?;
@@ -225,8 +228,9 @@ async fn work(
         let rng = StdRng::seed_from_u64(seed + number as u64);
         program(&mounted.fs, mount, &files[number], (&round, number), rng)
     });
+    let has_notes = || files.iter().any(|it| has_logged_bytes(&mounted.fs, it));
     let death = async {
-        while !round.must_die.get() {
+        while !round.must_die.get() || (round.must_leave_notes && !has_notes()) {
             sleep(Duration::from_millis(1)).await;
         }
     };
@@ -236,8 +240,7 @@ async fn work(
         // A program ends at its first error.
         _ = async { futures::future::join_all(programs).await; std::future::pending::<()>().await } => {}
     }
-    let has_notes = files.iter().any(|it| has_logged_bytes(&mounted.fs, it));
-    round.has_left_notes.set(has_notes);
+    round.has_left_notes.set(has_notes());
     mounted.die().await;
     round.is_dead.set(true);
     Ok(())
