@@ -249,12 +249,19 @@ mod tests {
     }
 
     #[test]
-    fn a_typed_token_is_not_outdone_by_a_certificate_of_the_environment() {
+    fn a_token_is_not_outdone_by_a_certificate_of_the_environment() {
         let told = [("CAIRN_CERTIFICATE", "c"), ("CAIRN_KEY", "k")];
         let found = global("dfs ls", &told).unwrap();
         assert!(found.certificate.is_some() && found.key.is_some());
         let found = global("dfs ls --token-file t", &told).unwrap();
         assert!(found.certificate.is_none() && found.key.is_none() && found.is_token_typed);
+        for variable in ["CAIRN_TOKEN", "CAIRN_TOKEN_FILE"] {
+            let both = [told[0], told[1], (variable, "t")];
+            let found = global("dfs ls", &both).unwrap();
+            assert!(found.certificate.is_none() && found.is_token_typed);
+            let found = global("dfs ls --certificate x", &both).unwrap();
+            assert!(found.certificate.is_some() && !found.is_token_typed);
+        }
         assert!(global("dfs ls --certificate x", &told).is_ok());
         for line in ["dfs ls --certificate x", "dfs ls --key x"] {
             let error = global(line, &[]).unwrap_err();

@@ -63,7 +63,7 @@ pub(crate) struct Global {
     /// Print help.
     #[arg(long, global = true, action = ArgAction::Help, help_heading = "Cluster")]
     help: Option<bool>,
-    /// `--token-file` was typed for this very command.
+    /// An option or a variable names a token, so no certificate is presented.
     #[arg(skip)]
     pub(crate) is_token_typed: bool,
     /// The operands have selected a cluster other than the configured one.

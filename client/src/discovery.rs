@@ -122,9 +122,10 @@ impl Overrides {
             self.namenodes = several.map(str::to_owned).collect();
         }
         self.ca = self.ca.or_else(|| path("CAIRN_CA"));
-        // A certificate from the environment may do far more than the token that was chosen.
-        self.token_only |= self.token_file.is_some() && self.certificate.is_none();
         self.token_file = self.token_file.or_else(|| path("CAIRN_TOKEN_FILE"));
+        // A certificate from the environment or a file may do far more than the chosen token.
+        let has_token = self.token_file.is_some() || variable("CAIRN_TOKEN").is_some();
+        self.token_only |= has_token && self.certificate.is_none();
         if !self.token_only {
             self.certificate = self.certificate.or_else(|| path("CAIRN_CERTIFICATE"));
             self.key = self.key.or_else(|| path("CAIRN_KEY"));
