@@ -56,7 +56,6 @@ SUITES = {
     "compare": [Number("--rounds", 3, "further runs of the rows that are behind", least=0)],
     "core": [Number("--files", 1_000_000, "files of the large namespace; 0 skips it", 0, "FILES")],
     "disks": [Number("--disk-rate", 16, "MiB/s of each disk")],
-    "durability": [_ROUNDS],
     "erasure": [
         Number("--mib", 1024, "MiB in all large files together", least=16),
         Number("--files", 4096, "small files", least=256),
@@ -154,10 +153,8 @@ def parser(suite: str, settings: Settings) -> argparse.ArgumentParser:
         names = GOALS if suite == "goals" else [name for it in workloads.SUITES.values() for name in it]
         add("--sections", nargs="+", choices=names, default=names, help="default: all")
         add("--baseline", type=_program, required=suite == "compare", help="an earlier dfs")
-    if suite in ("disks", "durability"):
-        kinds = (
-            ("mount", "batch", "distant") if suite == "disks" else ("mount", "no-journal", "batch", "slow")
-        )
+    if suite == "disks":
+        kinds = ("mount", "batch", "distant")
         add("--sections", nargs="+", choices=kinds, default=kinds, help="default: all")
         add("--baseline", type=_program, required=True, help="the dfs of release 0.4.0")
     if suite == "append":

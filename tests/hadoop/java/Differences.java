@@ -2,7 +2,7 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 
-/** The differences that Parity accepts. docs/guide/migrate-from-hdfs.md lists the same ones. */
+/** The differences that Parity accepts. docs/reference/hdfs.md lists the same ones. */
 final class Differences {
   /** How much of a field is compared. */
   enum Rule { EXACT, UNORDERED, FIRST, TIME, MODE, IS_SET, IGNORED }
