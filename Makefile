@@ -5,12 +5,16 @@ MAKEFLAGS += --no-print-directory
 ENV := . scripts/env.sh &&
 DEBUG_DFS := "$$CARGO_TARGET_DIR/debug/dfs"
 RELEASE_DFS := "$$CARGO_TARGET_DIR/release/dfs"
-OPERATIONS ?= 100000
 # Every debug build selects these packages and an example or a test. That gives dependencies the same features
 # everywhere, so nothing compiles twice.
 TESTED := --workspace --exclude cairn-bench
 # What test-ci runs after test. These steps often wait, so `checks` runs beside them.
-CI_STEPS := '&checks' tier-ci test-hadoop-contract demo-small three-machines test-network test-proxy test-package test-python
+CI_STEPS := '&checks' 'scripts/run-tests ci' 'tests/hadoop/suites contract' scripts/demo-small three-machines \
+	tests/network/run 'tests/http/run proxy' test-package test-python
+# What test-long adds to them.
+LONG_STEPS := doc 'scripts/run-tests long' test-deploy tests/csi/run 'tests/hadoop/suites others' tests/hadoop/parity \
+	tests/hadoop/distcp tests/hadoop/terasort test-hbase test-power tests/shares/run 'tests/http/run lifecycle' \
+	'tests/http/run minio' test-upgrade scripts/mount-proof scripts/test-arm64 test-release scripts/test-git-install test-pip-git
 # With conda-forge's RocksDB, which brings its own C++ runtime, the program needs only glibc 2.34 and libgcc.
 PACKAGED_BUILD := prebuilt=$$CAIRN_CACHE/rocksdb-$$CAIRN_ROCKSDB_VERSION-prebuilt && \
 	{ [ ! -f "$$prebuilt/librocksdb.a" ] || ROCKSDB_LIB_DIR=$$prebuilt; } && \
@@ -27,7 +31,7 @@ demo: bootstrap-debug ## Starts a cluster, stores a real tree, kills a leader an
 	@$(ENV) cargo build $(TESTED) --bin dfs --example write_and_read && DFS=$${DFS:-$(DEBUG_DFS)} DEMO_MIB=$${DEMO_MIB:-20} scripts/demo
 
 test: ## The tests that need only the build tools. Shares its build with the demo.
-	@scripts/steps debug -- tier-test
+	@scripts/steps debug -- 'scripts/run-tests test'
 
 test-tools: ## Lists and installs the programs that test-ci runs, among them Debian packages. For test-long: TOOLS=all
 	@scripts/tools --install $(TOOLS)
@@ -37,20 +41,17 @@ test-ci: ## What CI runs: test, the lints, and the tests that need root or other
 
 test-long: ## All tests, with the heavy drills and the release packages; before a release.
 	@export NEW_SEED=$${NEW_SEED:-$$((RANDOM << 15 | RANDOM))} && echo "NEW_SEED=$$NEW_SEED" && \
-		LONG_DRILLS=1 SEEDS=300 OPERATOR_SEEDS=300 scripts/steps debug -- test $(CI_STEPS) doc tier-long test-deploy test-csi test-hadoop test-parity test-distcp \
-		test-terasort test-hbase test-power test-shares test-lifecycle test-minio test-upgrade mount-proof test-arm64 test-release test-git-install test-pip-git
+		LONG_DRILLS=1 SEEDS=300 OPERATOR_SEEDS=300 scripts/steps debug -- test $(CI_STEPS) $(LONG_STEPS)
 
 check: ## Formatting, lints and the quickest tests; while you work.
-	@scripts/steps debug -- fmt-check clippy lint tier-check
+	@scripts/steps debug -- lint 'scripts/run-tests check'
 
 stress: debug ## Runs new and changed tests 20 times beside two busy processes; before you submit.
 	@scripts/stress
 
-build: bootstrap ## Builds the optimised dfs.
-	@$(ENV) cargo build --release -p cairn-cli && echo built $(RELEASE_DFS)
-
-bootstrap: # Installs what the build needs, and an optimised RocksDB once.
+build: ## Builds the optimised dfs.
 	@scripts/bootstrap
+	@$(ENV) cargo build --release -p cairn-cli && echo built $(RELEASE_DFS)
 
 bootstrap-debug:
 	@scripts/bootstrap --for-debug
@@ -77,45 +78,25 @@ wheel: build # Builds the Python package cairnfs, which carries dfs, in dist/pyt
 	@scripts/tools --install hatchling
 	@$(ENV) cargo build --release -p cairn-cli -p cairn-python && scripts/wheel "$$CARGO_TARGET_DIR/release" dist/python
 
-demo-release: build # The demo with the optimised dfs and 160 MiB.
-	@$(ENV) scripts/demo
-
-demo-small: debug # The demo with a generated tree and a debug build.
-	@$(ENV) DFS=$(DEBUG_DFS) scripts/demo-small
-
 # What needs only the processor. At the lowest priority, a run of the simulator may wait long for it.
-checks:
-	@SIM_TIMEOUT=1800 scripts/steps last-release fmt-check clippy sim-build lint check-deps doctests doc-api test-bench sim
-
-last-release: bootstrap-debug
-	@scripts/test-upgrade --build
+checks: bootstrap-debug
+	@SIM_TIMEOUT=1800 scripts/steps 'scripts/test-upgrade --build' lint scripts/check-deps test-library test-bench sim
 
 # These prove nothing without their tools, so a missing one fails them.
-test-long test-guest test-deploy test-csi test-hbase test-power test-shares test-lifecycle test-minio test-arm64 mount-proof: export CAIRN_TOOLS ?= required
+test-long test-guest test-deploy test-hbase test-power: export CAIRN_TOOLS ?= required
 
-test-release: package
+test-release: package # Installs and uses the optimised packages and the tarball; needs root.
 	@scripts/test-install dist/*.deb dist/*.rpm dist/*.tar.gz
 
-test-git-install:
-	@scripts/test-git-install
-
-fmt-check:
+lint: bootstrap-debug # Checks the formatting, and lints and type-checks every language.
 	@cargo fmt --all --check
-
-clippy: bootstrap-debug
 	@scripts/clippy
-
-lint: bootstrap-debug # Lints and type-checks shell, Python, JavaScript and the simulator.
 	@scripts/lint
 
-check-deps: bootstrap-debug # Checks the licences, sources and duplicate versions of the Rust dependencies.
-	@scripts/check-deps
-
-tier-test tier-ci tier-long tier-check: debug # The Rust tests of one profile in .config/nextest.toml.
-	@scripts/run-tests $(@:tier-%=%)
-
-doctests: bootstrap-debug
+test-library: bootstrap-debug # The examples in the documentation, and the library as users get it, without the feature `internal`.
 	@$(ENV) cargo test $(TESTED) --doc --quiet
+	@$(ENV) cargo check -p cairn-client --quiet
+	@$(ENV) RUSTDOCFLAGS="-D warnings" cargo doc -p cairn-client -p cairn-protocol --lib --no-deps --quiet
 
 test-bench:
 	@python3 -B -m unittest discover --quiet --start-directory bench && python3 -B bench/report --check
@@ -123,29 +104,8 @@ test-bench:
 test-package: debug # Packs the debug build, then installs and uses the packages and the tarball; needs root.
 	@$(ENV) out=$$CARGO_TARGET_DIR/debug/dist && rm -rf "$$out" && scripts/package $(DEBUG_DFS) "$$out" && scripts/test-install "$$out"/*
 
-test-arm64: debug # Cross-builds for arm64, and tests that under qemu-user; needs Debian 12 on x86-64.
-	@scripts/test-arm64
-
-test-csi: debug # csi-sanity and the other tests of the CSI driver; needs root and Go.
-	@tests/csi/run
-
-test-network: debug # Firewalls around mounts and datanodes; needs root.
-	@tests/network/run
-
-test-proxy: debug # Jobs, S3 and the console behind nginx, while gateways are killed; needs root.
-	@tests/http/run proxy
-
-test-lifecycle: debug # MinIO's mc and Terraform set and read lifecycle rules; needs root.
-	@tests/http/run lifecycle
-
-test-minio: debug # Buckets move from MinIO by the guide; Terraform and DVC use versioned ones; needs root.
-	@tests/http/run minio
-
 test-power: debug # Real power cuts under databases and uploads; needs root: make test-power CUTS=5
 	@tests/power/run
-
-test-shares: debug # Samba and Ganesha on a mount, with the settings of the guide; needs root.
-	@tests/shares/run
 
 test-deploy: debug # The image with the Compose file's services, and the Helm chart on a real API server; needs root.
 	@$(ENV) DFS=$(DEBUG_DFS) python3 -B tests/kubernetes/test_compose.py
@@ -167,45 +127,20 @@ test-pip-git: bootstrap-debug # Installs the committed tree with pip from its gi
 test-upgrade: debug # Upgrades and downgrades a cluster of the last release under load; needs root.
 	@scripts/test-upgrade
 
-test-hadoop-contract: debug # Hadoop's file system contract tests; needs root.
-	@tests/hadoop/suites contract
-
-test-hadoop: debug # HDFS's and DistCp's own test classes; needs root.
-	@tests/hadoop/suites others
-
-test-parity: debug # Compares the replies to random calls with those of a real HDFS; needs root.
-	@tests/hadoop/parity
-
-test-distcp: debug # DistCp from a real HDFS and back, also between snapshots; needs root.
-	@tests/hadoop/distcp
-
-test-terasort: debug # TeraGen, TeraSort and TeraValidate on YARN; needs root.
-	@tests/hadoop/terasort
-
 test-hbase: debug # HBase while a datanode, the leader and its region server are killed; needs root.
 	@tests/hadoop/hbase
 
 sim: bootstrap-debug ## Deterministic simulation: make sim SEEDS=200
 	@$(ENV) scripts/sim $(SEEDS)
 
-sim-build: bootstrap-debug
-	@$(ENV) . scripts/sim-env.sh && cargo build --quiet -p cairn-tests --bin sim
-
 sim-mutants: bootstrap-debug # Checks that the simulation finds each of the bugs in tests/mutants.patch.
 	@$(ENV) scripts/sim-mutants
-
-mount-proof: debug # All tests of the mount with fsx at full length; needs root: make mount-proof OPERATIONS=100000
-	@$(ENV) scripts/mount-proof $(OPERATIONS)
 
 three-machines: bootstrap-debug # The deploy and security guides on network namespaces, with partitions and power loss; needs root.
 	@$(ENV) cargo build $(TESTED) --lib --bins --examples && DFS=$(DEBUG_DFS) scripts/three-machines
 
 doc: bootstrap-debug
 	@$(ENV) RUSTDOCFLAGS="-D warnings" cargo doc --workspace --lib --bins --examples --no-deps --quiet
-
-doc-api: bootstrap-debug # The library and its documentation as users get them, without the feature `internal`.
-	@$(ENV) cargo check -p cairn-client --quiet
-	@$(ENV) RUSTDOCFLAGS="-D warnings" cargo doc -p cairn-client -p cairn-protocol --lib --no-deps --quiet
 
 reference: bootstrap-debug # Regenerates the reference pages for commands, settings and metrics.
 	@$(ENV) CAIRN_UPDATE_REFERENCE=1 cargo test $(TESTED) --bin dfs reference::
