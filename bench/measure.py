@@ -28,7 +28,11 @@ class Job:
 
 def plan(suites: list[str], systems: list[str], sections: list[str]) -> list[Job]:
     jobs = [
-        Job(suite, system, [section for section in SUITES[suite] if section in sections])
+        Job(
+            suite,
+            system,
+            [it for it in SUITES[suite] if it in sections and it not in SYSTEMS[system].omitted_sections],
+        )
         for suite in suites
         for system in systems
         if suite in SYSTEMS[system].suites
@@ -82,7 +86,8 @@ def measure(settings: Settings, jobs: list[Job], scratch: Path) -> bool:
         say(f"wrote bench/results/{suite}.json; bench/report updates the performance page")
     if not published:
         say("bench/results/ is unchanged: bench/README.md says which runs are published")
-    return done == jobs and not any(isinstance(row.values.get("cairn"), str) for row in results.rows)
+    ours = (value for row in results.rows for name, value in row.values.items() if name.startswith("cairn"))
+    return done == jobs and not any(isinstance(value, str) for value in ours)
 
 
 def main() -> int:

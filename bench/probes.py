@@ -36,7 +36,7 @@ class Target:
             lines += self.system.shell_functions()
         if self.suite == "batch":
             endpoints = self.system.endpoints()
-            env["WEBHDFS"] = endpoints.webhdfs_url
+            env.update(WEBHDFS=endpoints.webhdfs_url, WEBHDFS_USER=endpoints.webhdfs_user)
             lines.append(f'fs() {{ {shlex.join(map(str, endpoints.cli))} "$@"; }}')
         if self.suite == "s3":
             lines.append(f's3() {{ {shlex.join(S3_CLIENT)} "$@"; }}')

@@ -356,7 +356,7 @@ def cli(sizes: Sizes) -> Iterator[Workload]:
 
 def http(sizes: Sizes) -> Iterator[Workload]:
     mib = sizes.stream_mib
-    url = "$WEBHDFS/http-stream?user.name=root&op="
+    url = "$WEBHDFS/http-stream?$WEBHDFS_USER&op="
     curl = "curl --silent --show-error --fail --location"
     yield Workload(
         f"Upload {sizes.stream}",

@@ -12,6 +12,7 @@
     top                                 the same for the bucket's first keys
     streams FILE PID_FILE               MiB by which that process grows under 64 uploads, then 64 downloads
 
+With $S3_CA, the connections use TLS, and trust that certificate.
 Requests are signed before the clock starts, and payloads are not signed, so the client costs little.
 """
 
@@ -24,6 +25,7 @@ import os
 import random
 import re
 import socket
+import ssl
 import statistics
 import sys
 import time
@@ -33,6 +35,7 @@ from pathlib import Path
 from urllib.parse import quote
 
 ENDPOINT = os.environ["S3_ENDPOINT"]
+TLS = ssl.create_default_context(cafile=os.environ["S3_CA"]) if "S3_CA" in os.environ else None
 BUCKET = f"/{os.environ.get('S3_BUCKET', 'bench')}"
 MIB = 1 << 20
 
@@ -67,14 +70,28 @@ def head(method: str, path: str, length: int, query: str = "", more: dict[str, s
     return "\r\n".join([*lines, *(f"{name}: {value}" for name, value in headers.items()), "", ""]).encode()
 
 
-def exchange(request: bytes, file: str | None = None, length: int | None = None) -> Iterator[bytes]:
-    """Sends a request on a new connection, and yields the body of the response."""
+def connect() -> socket.socket:
     host, port = ENDPOINT.split(":")
-    with socket.create_connection((host, int(port))) as connection:
+    connection = socket.create_connection((host, int(port)))
+    return TLS.wrap_socket(connection, server_hostname=host) if TLS else connection
+
+
+def send_file(connection: socket.socket, file: str, length: int) -> None:
+    with Path(file).open("rb") as source:
+        if not TLS:
+            connection.sendfile(source, count=length)
+            return
+        # With TLS, `sendfile` would send pieces of 8 KiB.
+        for offset in range(0, length, MIB):
+            connection.sendall(source.read(min(MIB, length - offset)))
+
+
+def exchange(request: bytes, file: str | None = None, length: int = 0) -> Iterator[bytes]:
+    """Sends a request on a new connection, and yields the body of the response."""
+    with connect() as connection:
         connection.sendall(request)
         if file:
-            with Path(file).open("rb") as source:
-                connection.sendfile(source, count=length)
+            send_file(connection, file, length)
         response = http.client.HTTPResponse(connection)
         response.begin()
         if response.status != 200:
@@ -97,7 +114,7 @@ def key(prefix: str, number: int) -> str:
 
 
 async def send_all(requests: Iterator[tuple[bytes, bytes]], expected: int | None) -> None:
-    reader, writer = await asyncio.open_connection(*ENDPOINT.split(":"))
+    reader, writer = await asyncio.open_connection(*ENDPOINT.split(":"), ssl=TLS)
     for request, body in requests:
         writer.write(request + body)
         answer = await reader.readuntil(b"\r\n\r\n")

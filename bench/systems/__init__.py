@@ -14,6 +14,7 @@ from systems.seaweedfs import SeaweedFs
 
 SYSTEMS: dict[str, type[System]] = {
     "local": Local,
+    "cairn-secured": Secured,
     "cairn": Cairn,
     "moosefs": MooseFs,
     "seaweedfs": SeaweedFs,
@@ -21,10 +22,9 @@ SYSTEMS: dict[str, type[System]] = {
     "hdfs": Hdfs,
     "garage": Garage,
 }
-# Only the suites `goals` and `durability` run these.
+# Only the suite `goals` runs these.
 VARIANTS: dict[str, type[System]] = {
     "cairn-single": Single,
-    "cairn-secured": Secured,
     "cairn-no-journal": NoJournal,
     "cairn-wsync": Wsync,
     "cairn-distant": Distant,

@@ -25,12 +25,15 @@ class Endpoints:
     webhdfs_url: str
     cli: Command
     """Takes the arguments of `hadoop fs`."""
+    webhdfs_user: str = "user.name=root"
+    """The query parameter that authenticates a request."""
 
 
 class System(ABC):
     """A cluster with three replicas. The suites need `mount_command`, `endpoints` and `start_s3`."""
 
     suites: ClassVar[tuple[str, ...]]
+    omitted_sections: ClassVar[tuple[str, ...]] = ()
 
     def __init__(self, settings: Settings, hadoop: Hadoop, directory: Path, logs: Path) -> None:
         self.settings = settings

@@ -3,7 +3,9 @@
 The subclasses vary the cluster or the mount.
 """
 
+import re
 import shlex
+from dataclasses import replace
 from pathlib import Path
 
 import remote
@@ -49,7 +51,10 @@ class Cairn(System):
 
     def start_s3(self) -> None:
         self.env["GATEWAY_PID_FILE"] = str(self._cluster.state / "pids/namenode-1")
-        self.use_s3(_S3_PORT, "root", (self._cluster.state / "s3-secret").read_text().strip())
+        self.use_s3(_S3_PORT, *self._s3_key())
+
+    def _s3_key(self) -> tuple[str, str]:
+        return "root", (self._cluster.state / "s3-secret").read_text().strip()
 
     def mount_command(self, path: Path) -> Command:
         return [self.settings.dfs, "mount", "-f", path, "-o", self.mount_options]
@@ -76,10 +81,22 @@ class Secured(Cairn):
     """TLS on every connection, and tokens."""
 
     label = "Cairn, secured"
+    # Hadoop's protocols have no TLS. The suite `hadoop-security` measures them with Kerberos.
+    omitted_sections = ("java",)
 
     def _start_nodes(self) -> None:
-        self._cluster.up("--secure", *THREE_OF_EACH, "--http=0", "--s3=0")
-        self.env.update(self._cluster.env)
+        self._cluster.up("--secure", *THREE_OF_EACH, f"--http={HTTP_PORT}", f"--s3={_S3_PORT}")
+        authority = self._cluster.env["CAIRN_CA"]
+        self.env.update(self._cluster.env, CURL_CA_BUNDLE=authority, S3_CA=authority)
+        self._token = self._cluster.dfs("token", "issue", "root").strip()
+
+    def _s3_key(self) -> tuple[str, str]:
+        printed = dict(re.findall(r"(AWS_\w+)=(\S+)", self._cluster.dfs("token", "issue", "root", "--s3")))
+        return printed["AWS_ACCESS_KEY_ID"], printed["AWS_SECRET_ACCESS_KEY"]
+
+    def endpoints(self) -> Endpoints:
+        url = f"https://127.0.0.1:{HTTP_PORT}/webhdfs/v1"
+        return replace(super().endpoints(), webhdfs_url=url, webhdfs_user=f"delegation={self._token}")
 
 
 class NoJournal(Cairn):
