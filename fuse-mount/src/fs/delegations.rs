@@ -330,11 +330,13 @@ impl MountedFs {
         }
         let taken = self
             .client
-            .delegate(tenure.session, vec![directory], Vec::new());
-        let adopted = self
-            .adopt_or_return(tenure, directory, taken.await.is_ok())
-            .await;
-        if adopted == Adoption::Refused {
+            .delegate(tenure.session, vec![directory], Vec::new())
+            .await
+            .map_err(|error| error.code());
+        let adopted = self.adopt_or_return(tenure, directory, taken.is_ok()).await;
+        if taken == Err(ErrorCode::PreconditionFailed) {
+            self.write_behind.back_off(directory);
+        } else if adopted == Adoption::Refused {
             self.write_behind.contend(directory);
         }
         if adopted == Adoption::Done {

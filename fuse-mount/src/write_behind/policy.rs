@@ -199,6 +199,13 @@ impl WriteBehind {
         self.lock().policy.contention(directory).changes_min = u32::MAX;
     }
 
+    /// Records that the leader declined a directory for now. That counts like a quick recall.
+    pub(crate) fn back_off(&self, directory: InodeId) {
+        let mut state = self.lock();
+        state.policy.contention(directory).granted_at = Some(Instant::now());
+        state.policy.note_recall(directory);
+    }
+
     /// Whether the names of a directory are worth loading. Those of a large one are once the changes
     /// that the mount has made there alone have cost as much. Otherwise the next request waits for that.
     pub(crate) fn admit_names(&self, directory: InodeId, name_count: u64) -> bool {

@@ -434,6 +434,9 @@ async fn each_quick_recall_doubles_the_changes_before_the_next_request() {
         ));
     }
     assert_eq!(counts, [32, 64, 128, 32, 64]);
+    assert!(write_behind.end(SESSION));
+    write_behind.back_off(TOP);
+    assert_eq!(changes_until_request(&write_behind, TOP), Some(128));
 }
 
 #[tokio::test(start_paused = true)]

@@ -39,6 +39,7 @@ pub(crate) mod principal;
 mod query;
 mod quorum;
 mod quota;
+mod readers;
 mod recall;
 mod revocation;
 mod s3_keys;
@@ -163,6 +164,7 @@ pub(crate) struct NamenodeService {
     name_hints: Arc<crate::namespace::NameHints>,
     recall_waiters: Limit,
     recalls: recall::Recalls,
+    readers: readers::Readers,
     sharing: sharing::Sharing,
     /// Taken before the lock of the feed, and never held across an await.
     subscriptions: Mutex<subscriptions::Router>,
@@ -214,6 +216,7 @@ impl NamenodeService {
             name_hints: Arc::default(),
             recall_waiters: Limit::recall_waiters(config::default_recall_waiters_max()),
             recalls: recall::Recalls::new(),
+            readers: readers::Readers::default(),
             sharing: sharing::Sharing::new(),
             subscriptions: Mutex::new(router),
             footprints: footprints::Footprints::default(),

@@ -52,6 +52,15 @@ impl NamenodeService {
                     return Err(RpcError::new(ErrorCode::PreconditionFailed, message));
                 }
             }
+            Some(OperationKind::Delegate(delegate)) if delegate.give_back.is_empty() => {
+                if let [directory] = delegate.take[..]
+                    && !self.readers.admit(InodeId(directory), SessionId(session))
+                    && !self.is_remembered(command)?
+                {
+                    let message = format!("other clients keep reading directory inode {directory}");
+                    return Err(RpcError::new(ErrorCode::PreconditionFailed, message));
+                }
+            }
             Some(OperationKind::RemoveTree(remove)) => {
                 let caller = Caller {
                     session,

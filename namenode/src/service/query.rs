@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_protocol::ErrorCode;
+use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::Caller;
 use cairn_protocol::messages::object::ObjectLocation;
 use cairn_protocol::messages::query::{
@@ -222,6 +223,9 @@ impl NamenodeService {
                 *inode = it.attributes.parent
             }
             _ => {}
+        }
+        if let Some((directory, _)) = charge.directory {
+            self.readers.note_read(InodeId(directory), session.into());
         }
         self.pay(charge, scanned, Duration::ZERO);
         Ok(result)

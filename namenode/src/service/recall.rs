@@ -379,6 +379,7 @@ impl NamenodeService {
             *told_at = Some(now);
             if let Some(holder) = holder {
                 self.recalls.note_holder(holder);
+                self.readers.note_recall(directory, holder);
             }
             let asked = CommandKind::RecallDelegation(command);
             let granted_before = self.propose_for_recall(asked).await?.outcome.id;
