@@ -59,7 +59,7 @@ pub const SUPPORTED: u32 = V0_6;
 pub const FLOOR: u32 = V0_5;
 
 /// The highest level whose rules are final. Tests require its recordings.
-pub const RECORDED: u32 = V0_5;
+pub const RECORDED: u32 = V0_6;
 
 const _: () = assert!(
     SUPPORTED <= RECORDED + 1,

@@ -51,5 +51,18 @@ fn a_released_journal_is_replayed_and_a_released_backup_restored() {
             let quota = cluster.run(["quota", "ls", "/restored/deep"]).text();
             assert!(quota.contains("777"), "{quota}");
         }
+        if level >= 17 {
+            let synced = cluster.run(["cat", "/log/synced"]).text();
+            assert_eq!(synced, "1\n2\n3\n4\n5\n");
+            let attributes = cluster.run(["getfattr", "-d", "/job/small"]).text();
+            assert!(attributes.contains("recorded"), "{attributes}");
+            let storage = ["weekly", "/indexed", "--tar", &at("archives")];
+            let restore = ["backup", "restore", "--mounts", &at("mounts")];
+            cluster.run([&restore[..], &storage].concat()).ok();
+            compare("/indexed", "indexed");
+            cluster
+                .run([&["backup", "verify"][..], &storage].concat())
+                .ok();
+        }
     }
 }

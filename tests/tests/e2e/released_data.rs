@@ -11,7 +11,7 @@ use super::nodes::Nodes;
 use super::program::{Cluster, eventually};
 
 /// The highest level of each release.
-const RELEASES: [u32; 5] = [1, 8, 14, 15, 16];
+const RELEASES: [u32; 6] = [1, 8, 14, 15, 16, 17];
 
 pub(crate) fn unpack(name: &str) -> TempDir {
     let work = tempdir().expect("a directory");
@@ -75,7 +75,7 @@ fn the_metadata_backup_of_each_release_is_recovered_and_serves_its_files() {
             fs::rename(work.path().join(from), nodes.path(to)).unwrap();
         }
         recover(&mut nodes, "backups", &datanodes);
-        assert_eq!(nodes.status()["level"], level::FLOOR);
+        assert_eq!(nodes.status()["level"], level::FLOOR.max(*level));
         nodes.dfs(&["get", "/tree", &nodes.path("found")]).ok();
         // These were changed after the backup.
         let later = ["1", "2", "clone", "log", "moved", "synced", "zero"];
@@ -97,7 +97,7 @@ fn open_and_change(work: &TempDir, level: u32) {
     let cluster = Cluster::up(work, &["--processes"]);
     let dfs = |arguments: &[&str]| cluster.run([&["--user", "0"], arguments].concat());
 
-    assert_eq!(cluster.status()["level"], level::FLOOR);
+    assert_eq!(cluster.status()["level"], level::FLOOR.max(level));
     dfs(&["get", "/tree", &at("found")]).ok();
     tool(
         "diff",
@@ -137,6 +137,14 @@ fn open_and_change(work: &TempDir, level: u32) {
             "{jobs}"
         );
         dfs(&["backup", "rm", "nightly"]).ok();
+    }
+    if level >= 17 {
+        // The time for which the recording lay unused does not count.
+        dfs(&["snapshot", "rm", "/retained", "kept"]).fails(1, "retained");
+        let versions = dfs(&["versions", "ls", "--json", "/buckets/vault"]).text();
+        let versions: Vec<serde_json::Value> = serde_json::from_str(&versions).expect("JSON");
+        assert_eq!(versions.len(), 2, "{versions:?}");
+        assert_eq!(dfs(&["cat", "/buckets/vault/key"]).text(), "second");
     }
 
     let append = ["--user", "0", "append", "-", "/tree/log"];

@@ -107,14 +107,18 @@ fn an_owner_deletes_only_snapshots_that_no_backup_job_uses() {
 /// These logs reach the rules of expiry and of journals, which level 16 has changed.
 #[test]
 fn the_commands_of_level_15_keep_the_invariants() {
-    for log in recorded::batches(level::V0_4) {
+    replay_at_the_next_level(level::V0_4);
+}
+
+pub(super) fn replay_at_the_next_level(recorded: u32) {
+    for log in recorded::batches(recorded) {
         let mut world = World::unfounded();
         for mut batch in log {
             for command in &mut batch.commands {
                 if let Some(CommandKind::RaiseLevel(raise)) = &mut command.kind
-                    && raise.level == level::V0_4
+                    && raise.level == recorded
                 {
-                    raise.level = level::V0_5;
+                    raise.level = recorded + 1;
                 }
             }
             world.now_ns = batch.stamp_ns;

@@ -26,6 +26,7 @@ mod level_13;
 mod level_14;
 mod level_15;
 mod level_16;
+mod level_17;
 mod level_2;
 mod level_3;
 mod links;

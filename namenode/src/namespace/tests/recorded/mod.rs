@@ -236,6 +236,21 @@ fn the_logs_of_level_1_cover_every_command_and_error_code() {
 }
 
 #[test]
+fn the_logs_of_level_17_cover_its_new_commands_and_operations() {
+    let mut commands = BTreeSet::from([670, 700, 701, 702, 730, 731]);
+    let mut operations = BTreeSet::from_iter(73..=77);
+    for entry in recording(17).logs.iter().flat_map(|log| &log.entries) {
+        for (command, &code) in entry.decoded().commands.iter().zip(&entry.codes) {
+            if code == 0 {
+                commands.remove(&kind(command).0);
+                operations.remove(&kind(command).1);
+            }
+        }
+    }
+    assert_eq!((commands, operations), Default::default());
+}
+
+#[test]
 fn the_logs_of_level_2_cover_its_new_commands() {
     let mut missing = BTreeSet::from_iter(26..=33);
     for entry in recording(2).logs.iter().flat_map(|log| &log.entries) {
