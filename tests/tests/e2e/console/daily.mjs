@@ -67,7 +67,7 @@ async function uploads(page) {
   await webhdfs("PUT", "/up", "op=MKDIRS");
   for (const name of ["f0", "f1", "f2"]) await put(`/up/${name}`, "old");
   await go(page, "#/files/up");
-  await page.getByText("3 entries").waitFor();
+  await page.getByText("3 entries", { exact: true }).waitFor();
   await page.locator("input[type=file]").setInputFiles(Array.from({ length: 14 }, (_, index) => file(`f${index}`, "new")));
   await page.getByText("11 files uploaded").waitFor();
   is(await page.getByRole("dialog").count(), 1, "dialogs");
@@ -103,7 +103,7 @@ async function inSnapshot(page) {
   await webhdfs("DELETE", "/moved/a", "op=DELETE");
   const offered = () => page.locator("main .bar-of-actions").first().getByRole("button").allTextContents();
   await go(page, "#/files/moved/.snapshot/one/sub");
-  await page.getByText("1 entry").waitFor();
+  await page.getByText("1 entry", { exact: true }).waitFor();
   is((await offered()).join(), "Restore …,Download as tar", "the buttons of a directory");
   await go(page, "#/file/moved/.snapshot/one/a");
   await button(page, "Download").waitFor();
