@@ -72,7 +72,6 @@ cases! { "disks.py":
 cases! { "races.py":
     races_with_a_journal,
     races_without_a_journal,
-    races_with_wsync,
     a_name_that_came_from_a_rename_is_invalidated,
     every_call_works_in_a_directory_that_has_just_moved,
     an_open_succeeds_while_its_own_mount_keeps_replacing_the_file,
@@ -113,6 +112,7 @@ mod long {
     }
 
     cases! { "races.py":
+        races_with_wsync,
         filelock_takes_a_thousand_contended_locks,
     }
 

@@ -213,11 +213,6 @@ cases! {
 }
 
 cases! {
-    "model.Model", Mount:
-    a_promotion_in_mid_round_and_the_way_back,
-}
-
-cases! {
     "drill.Drill", Mount:
     the_source_is_destroyed_in_mid_round,
 }
@@ -228,6 +223,7 @@ mod long {
     cases! {
         "model.Model", Mount:
         a_kill_at_each_step,
+        a_promotion_in_mid_round_and_the_way_back,
         two_runs_at_once,
     }
 }
