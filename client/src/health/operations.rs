@@ -1,10 +1,10 @@
 //! Judges the state of the cluster as a whole: recovery, pauses, clients, certificates and time.
 
+use cairn_protocol::level;
 use cairn_protocol::messages::admin::StatusReply;
 use cairn_protocol::messages::background::BackgroundStatus;
 use cairn_protocol::messages::clients::StalledClient;
 use cairn_protocol::messages::common::CertificateExpiry;
-use cairn_protocol::messages::security::OpenStatus;
 
 use super::wording::{counted, list};
 use super::{Code, Finding};
@@ -16,7 +16,7 @@ pub(super) fn findings(status: &StatusReply, background: &BackgroundStatus) -> V
         out_of_date(status).or_else(|| in_recovery(status)),
         certificates(status),
         time_is_ahead(status),
-        status.open.as_ref().and_then(is_open),
+        is_open(status),
     ];
 
     let text = "Deletion, repair and balancing are paused.";
@@ -118,17 +118,26 @@ fn certificates(status: &StatusReply) -> Option<Finding> {
     )
 }
 
-fn is_open(open: &OpenStatus) -> Option<Finding> {
+fn is_open(status: &StatusReply) -> Option<Finding> {
+    let open = status.open.as_ref()?;
     let text = "The cluster is open: anyone who reaches it can act as the superuser.";
     let peers = list(open.plain_peers.iter().cloned(), ", ");
     let advice = match (open.is_being_secured, open.plain_peer_count) {
-        (false, _) => "Run sudo dfs admin secure on a namenode's machine.".to_owned(),
+        (false, _) if level::reported(status.level) < level::V0_6 => {
+            "Finish the upgrade, and then run sudo dfs admin secure on a namenode's machine."
+                .to_owned()
+        }
+        (false, _) => {
+            "Run sudo dfs admin secure on one namenode's machine, and then sudo dfs join on the others."
+                .to_owned()
+        }
         (true, 0) => {
             "No peer has lately connected without TLS, so run sudo dfs admin secure --finish."
                 .to_owned()
         }
         (true, count) => format!(
-            "Run sudo dfs join on the machines of the {} without TLS: {peers}.",
+            "Run sudo dfs join on the machines of the {} without TLS, and then take over their \
+             mounts or restart their programs: {peers}.",
             counted(count, "peer", "peers")
         ),
     };

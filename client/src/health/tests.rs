@@ -478,6 +478,21 @@ fn stripes_are_described_apart_from_replicated_chunks() {
 }
 
 #[test]
+fn an_open_cluster_is_asked_to_finish_its_upgrade_before_it_is_secured() {
+    for (level, start) in [
+        (16, "Finish the upgrade"),
+        (17, "Run sudo dfs admin secure"),
+    ] {
+        let mut cluster = Cluster::new();
+        cluster.status.level = level;
+        cluster.status.open = Some(Default::default());
+        let findings = cluster.health().findings;
+        let open = findings.iter().find(|it| it.code == Code::ClusterOpen);
+        assert!(open.unwrap().advice.starts_with(start), "{findings:?}");
+    }
+}
+
+#[test]
 fn the_summary_gives_the_margin() {
     for (least, at_risk, text) in [
         (

@@ -48,7 +48,7 @@ fn trash_delay_ms(status: &StatusReply) -> Option<u64> {
 
 fn backup(status: &StatusReply, reclaimed_ms: u64) -> String {
     if status.last_backup_ms == 0 {
-        return "No backup has been taken (dfs namenode backup)".to_owned();
+        return "No metadata backup has been taken (dfs namenode backup)".to_owned();
     }
     let age = duration_short(status.time_ms.saturating_sub(status.last_backup_ms) / 1000);
     let mut holds = status.holds.iter();

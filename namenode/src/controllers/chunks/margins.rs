@@ -132,9 +132,11 @@ impl Inventory {
         let doubtful = Vec::from_iter(doubtful.map(Datanode::site));
         let bounds = self.margins.sets.keys().map(|it| (*it)?.without(&doubtful));
         let least = bounds.reduce(|one, other| Some(one?.least(other?)));
-        let least = least.unwrap_or(Some(
-            registry.topology().domains.replicated(replication).margin,
-        ));
+        let least = least.unwrap_or_else(|| {
+            let in_service = registry.iter().filter(|it| it.is_in_service());
+            let replicas = in_service.take(replication as usize).count() as u32;
+            Some(registry.topology().domains.replicated(replicas).margin)
+        });
         status.least = least.filter(|_| self.margins.is_complete).map(Into::into);
         status.chunks_at_risk = self.tracker.total(Tally::AtRisk).chunks;
         status.counts = Vec::from_iter(self.margins.sets.iter().filter_map(|(margin, chunks)| {

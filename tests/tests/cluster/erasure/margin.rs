@@ -231,6 +231,14 @@ async fn concurrent_maintenance_never_takes_the_last_needed_holder_unless_forced
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_empty_cluster_promises_no_more_than_its_datanodes_can_give() {
+    let archive = Archive::start(options(2)).await;
+    archive
+        .wait_verdict(Severity::Error, "1 more datanode")
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn ok_to_stop_counts_a_datanode_that_has_just_died() {
     for_both("rs-2-2", unnoticed(6), async |mut archive| {
         let holders = archive.datanodes_with_files();
