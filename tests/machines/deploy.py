@@ -52,7 +52,9 @@ def follow_the_guide():
     node1.refuses("cairn", "dfs namenode --config /etc/cairn/namenode.toml --check", "dfs setup")
     first, others, of_client, checks = recipes("deploy.md")[:4]
     assert max(map(len, [first, others, of_client])) == 2
-    token = token_in(node1.type([f"{first[0]} --certificate-lifetime {LIFETIME}", *first[1:]]))
+    printed = node1.type([f"{first[0]} --certificate-lifetime {LIFETIME}", *first[1:]])
+    assert "sudo dfs join node1:9000 --namenode --volume DIR" in printed, printed
+    token = token_in(printed)
     for node in node2, node3:
         node.type(others, token)
     client.type(of_client, token)

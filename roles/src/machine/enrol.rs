@@ -149,8 +149,10 @@ pub async fn setup(options: SetupOptions) -> anyhow::Result<()> {
     }
     Ok(writeln!(
         io::stdout(),
-        "This machine is set up. Start it:\n\n    {}\n\nThen run `sudo dfs join {own}` on each other machine. It asks for \
-         this token, which is valid for\na day and gives its bearer all rights:\n\n    {}",
+        "This machine is set up. Start it:\n\n    {}\n\nThen join each other node, or leave out `--namenode` \
+         for one that only stores data:\n\n    sudo dfs join {own} --namenode --volume DIR\n\nA machine that only uses \
+         the cluster takes `--client` instead of both options. The command asks\nfor this token, which is valid for \
+         a day and gives its bearer all rights:\n\n    {}",
         machine.next_command(false),
         first_token(&authority)?
     )?)
@@ -228,11 +230,19 @@ pub async fn begin_securing(
     };
     Ok(writeln!(
         io::stdout(),
-        "Run `sudo dfs join {}` on each other machine, one at a time and the namenodes first. It asks\nfor this token, \
-         which is valid for a day and gives its bearer all rights:\n\n    {}",
+        "Run `sudo dfs join {}` on each other machine, one at a time and the namenodes first. Add\n`--client` \
+         on one that runs no node. The command asks for this token, which is valid for a day\nand gives its bearer \
+         all rights:\n\n    {}",
         machine.settings.namenode_address()?,
         first_token(&authority)?
     )?)
+}
+
+/// The roles of a joined machine, as users know them.
+pub fn role_names(bits: u32) -> Vec<&'static str> {
+    let roles = Roles::from_bits(bits).iter();
+    let chosen = roles.filter(|it| !matches!(it, Role::Machine | Role::Scoped));
+    Vec::from_iter(["client"].into_iter().chain(chosen.map(Role::name)))
 }
 
 /// Obtains this machine's certificate, and writes its settings.
@@ -295,15 +305,10 @@ pub async fn join(options: JoinOptions, patience: Duration) -> anyhow::Result<()
     if was_joined {
         next = format!("sudo systemctl restart cairn-agent\n    {next}");
     }
-    let roles = Vec::from_iter(
-        Roles::from_bits(request.machine.roles)
-            .iter()
-            .map(Role::name),
-    );
     writeln!(
         out,
         "This machine has joined, with the roles {}. Now run:\n\n    {next}",
-        roles.join(", ")
+        role_names(request.machine.roles).join(", ")
     )?;
     if is_renamed {
         writeln!(

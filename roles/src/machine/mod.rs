@@ -16,7 +16,7 @@ mod options;
 mod renewal;
 mod settings;
 
-pub use self::enrol::{begin_securing, join, setup};
+pub use self::enrol::{begin_securing, join, role_names, setup};
 pub use self::options::{
     JoinOptions, NodeOptions, RoleOptions, SetupOptions, certificate_lifetime,
 };

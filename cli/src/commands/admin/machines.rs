@@ -8,8 +8,7 @@ use anyhow::bail;
 use cairn_client::FileSystem;
 use cairn_daemon::config::duration;
 use cairn_protocol::messages::security::{JoinTokenTerms, MachineDescription, SecurityAction};
-use cairn_protocol::net::{Role, Roles};
-use cairn_roles::machine::RoleOptions;
+use cairn_roles::machine::{RoleOptions, role_names};
 use clap::{Args, Subcommand};
 
 use crate::output::{Align, Table};
@@ -82,10 +81,7 @@ impl MachineCommand {
             let mut table = Table::new(&[Align::Left; 4]);
             table.row(["ID", "NAME", "ROLES", "SCOPE"].map(str::to_owned));
             for (id, machine) in machines {
-                let roles = Roles::from_bits(machine.roles)
-                    .iter()
-                    .filter(|it| !matches!(it, Role::Machine | Role::Scoped));
-                let roles = Vec::from_iter(["client"].into_iter().chain(roles.map(Role::name)));
+                let roles = role_names(machine.roles);
                 let scope = machine.scope.map(|it| it.to_string()).unwrap_or_default();
                 table.row([format!("{id:016x}"), machine.name, roles.join(","), scope]);
             }
