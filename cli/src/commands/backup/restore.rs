@@ -163,6 +163,13 @@ impl Restore {
             }
             restore.finish().await
         };
+        let shown = match &only[..] {
+            [] => shown,
+            parts => {
+                let parts = Vec::from_iter(parts.iter().map(|it| escape(it)));
+                format!("{} in {shown}", parts.join(", "))
+            }
+        };
         let failed = || format!("the restore is incomplete, and its files wait in {private}");
         let fault_count = restored.await.with_context(failed)?;
         ensure!(

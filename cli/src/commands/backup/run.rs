@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
+use std::io::Write;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -10,7 +11,7 @@ use cairn_client::FileSystem;
 use cairn_fuse_mount::{BackupFiles, MountConfig, SnapshotFs, SnapshotMount};
 use cairn_protocol::snapshot::live_inode;
 use cairn_transfer::backup::{
-    Backup, Description, Index, parse_name, record_failure, temporary_file,
+    Backup, Description, Index, parse_name, record_failure, temporary_file, time_text,
 };
 use clap::Args;
 use tokio::process::Command;
@@ -197,13 +198,21 @@ async fn store(source: &Source<'_>, storage: &dyn Storage) -> Result<()> {
 }
 
 impl Run {
-    pub(super) async fn run(self, session: &Session) -> Result<()> {
+    pub(super) async fn run(self, session: &mut Session) -> Result<()> {
         let (fs, path) = (&session.fs, session.path(&self.path)?);
         let (_lock, config) = self
             .program
             .reserve(&self.job, &format!("the job {}", self.job))?;
-        let Err(error) = self.back_up(fs, &path, config).await else {
-            return Ok(());
+        let error = match self.back_up(fs, &path, config).await {
+            Ok(run_ms) => {
+                // The id that restic has printed is void, because the confirming tag changes it.
+                if self.storage.is_made() {
+                    let (shown, time) = (escape(&path), time_text(run_ms));
+                    writeln!(session.out, "confirmed the backup {time} of {shown}")?;
+                }
+                return Ok(());
+            }
+            Err(error) => error,
         };
         if let Err(unrecorded) = record_failure(fs, &self.job, &told(&error)).await {
             complain(told(&unrecorded));
@@ -211,7 +220,8 @@ impl Run {
         Err(error).with_context(|| format!("the backup of {} has failed", escape(&path)))
     }
 
-    async fn back_up(&self, fs: &FileSystem, path: &[u8], config: MountConfig) -> Result<()> {
+    /// Returns the time that names the backup.
+    async fn back_up(&self, fs: &FileSystem, path: &[u8], config: MountConfig) -> Result<u64> {
         // A failure to open the storage counts only once the job exists, so that its alert can fire.
         let opened = match self.storage.is_made() {
             true => Some(self.storage.open(&self.job).await),
@@ -246,9 +256,9 @@ impl Run {
             stored
         };
         let Err(error) = attempt.await else {
-            return backup
-                .succeed(self.storage.is_made() || self.read_back.is_some())
-                .await;
+            let run_ms = backup.run_ms();
+            let is_confirmed = self.storage.is_made() || self.read_back.is_some();
+            return backup.succeed(is_confirmed).await.map(|()| run_ms);
         };
         if let Err(left) = backup.abandon().await {
             complain(told(&left));

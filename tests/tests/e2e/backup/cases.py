@@ -151,7 +151,6 @@ def tar_restores_a_busy_tree_into_another_cluster():
 def the_guide_works_as_written():
     dfs = Cluster("cluster")
     load(dfs)
-    (WORK / "password").write_text("secret")
     (WORK / "bin").mkdir()
     (WORK / "bin/dfs").symlink_to(DFS)
     dfs.env["PATH"] += f":{WORK}/bin"
@@ -172,8 +171,13 @@ def the_guide_works_as_written():
         script += f"touch -r original {dfs.top}/data\n" if "--only" in line else ""
         # A job's snapshot keeps its directory from being removed.
         script += f"dfs backup rm {line.split()[3]}\n" if line.startswith("dfs backup run") else ""
-    run("bash", "-ec", script, env=dfs.env)
+    printed = run("bash", "-ec", script, env=dfs.env).stdout
     assert differences(WORK / "original", dfs.top / "data") == ""
+    assert "restored many in /data from" in printed, printed
+    assert (WORK / "password").stat().st_mode & 0o777 == 0o600
+    name = re.search(r"^confirmed the backup (\S+) of /data$", printed, re.MULTILINE)[1]
+    dfs.env["RESTIC_PASSWORD_FILE"] = str(WORK / "password")
+    dfs(f"backup restore nightly /again --restic --only many --from {name}")
 
 
 def an_unchanged_tree_is_not_read_and_a_lost_chunk_makes_a_backup_partial():
