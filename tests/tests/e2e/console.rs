@@ -206,6 +206,10 @@ mod long {
         }
         // It asks as nobody, and is to reach more than refusals.
         served.cluster.run(["chmod", "-R", "a+rwX", "/"]).ok();
+        // An open cluster has no tokens, and says so with 501.
+        let settings = "[[operations]]\ninclude-path-regex = '^/api/v1/tokens'\n\
+                        checks.not_a_server_error.expected-statuses = ['2xx', '4xx', '501']\n";
+        std::fs::write(served.work.path().join("schemathesis.toml"), settings).unwrap();
         let checks = "not_a_server_error,status_code_conformance,content_type_conformance,response_schema_conformance";
         let mut command = Command::new(program);
         command

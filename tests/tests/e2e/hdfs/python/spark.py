@@ -20,10 +20,12 @@ def round_trip(url):
         "spark.driver.extraJavaOptions": "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC",
         "spark.sql.shuffle.partitions": "2",
         "spark.eventLog.enabled": "true",
+        "spark.eventLog.compress": "false",
         "spark.eventLog.dir": f"{url}/events",
     }
     spark = SparkSession.builder.master("local[2]").config(map=settings).getOrCreate()
-    jvm, log = spark._jvm, f"{url}/events/{spark.sparkContext.applicationId}"
+    jvm, application = spark._jvm, spark.sparkContext.applicationId
+    log = f"{url}/events/eventlog_v2_{application}/events_1_{application}"
     fs = jvm.org.apache.hadoop.fs.Path(url + "/").getFileSystem(spark._jsc.hadoopConfiguration())
 
     def events(path):
@@ -46,7 +48,7 @@ def round_trip(url):
         assert spark.read.parquet(table).count() == 3000
 
     spark.sparkContext._jsc.sc().listenerBus().waitUntilEmpty()
-    assert "SparkListenerJobEnd" in events(log + ".inprogress")
+    assert "SparkListenerJobEnd" in events(log)
     spark.stop()
     assert events(log)[-1] == "SparkListenerApplicationEnd"
 
