@@ -34,13 +34,18 @@ impl Operator<'_> {
             .margin(chunk.shape.needed, &chunk.holders(&self.disks), running)
     }
 
-    /// Leaves out the copies that may have ended after the leader decided on a deletion.
-    fn established_margin(&self, chunk: &Chunk) -> Margin {
+    /// Leaves out the copies that may have ended after the leader decided on a deletion. A member also
+    /// keeps no duplicate for the sake of a fragment that has already left a decommissioned datanode.
+    fn established_margin(&self, chunk: &Chunk, deleter: usize) -> Margin {
+        let ignores_replaced = chunk.pieces.len() > 1 && self.members & (1 << deleter) != 0;
         let mut holders = chunk.holders(&self.disks);
         for (piece, nodes) in chunk.pieces.iter().zip(&mut holders) {
             let is_old =
                 |it: &usize| self.written_at[&(*it, *piece)] + IN_FLIGHT < self.cluster.now();
             *nodes = indexes(*nodes).filter(is_old).map(|it| 1 << it).sum();
+            if ignores_replaced && *nodes & self.members & self.running != 0 {
+                *nodes &= self.members;
+            }
         }
         self.domains
             .margin(chunk.shape.needed, &holders, self.running)
@@ -80,7 +85,7 @@ impl Operator<'_> {
                 chunks = used_chunks(self.cluster)?;
                 chunks.retain(|chunk| deleted.iter().any(|it| chunk.pieces.contains(it)));
             }
-            let before = Vec::from_iter(chunks.iter().map(|it| self.established_margin(it)));
+            let before = Vec::from_iter(chunks.iter().map(|it| self.established_margin(it, index)));
             for (id, len) in &listing.files {
                 if let growth @ 1.. =
                     len.saturating_sub(*self.disks[index].files.get(id).unwrap_or(&0))
