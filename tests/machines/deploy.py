@@ -260,7 +260,8 @@ def a_lost_machine_founds_nothing(token):
     """)
     node3.shell("cairn", "dfs namenode recover /var/lib/cairn/backups --config /etc/cairn/namenode.toml")
     node3.type(["sudo dfs setup --recovered", "sudo systemctl enable --now cairn-namenode"])
-    assert "secret" in client.ada("dfs ls private")
+    # The recovery has ended the token that the agent may still hold for ada.
+    eventually(lambda: "secret" in client.ada("dfs ls private", check=False), "ada has a new token")
     client.refuses("root", "dfs join node3 --client", "not issued by", input=of_clients)
     fresh = eventually(lambda: node3.root("dfs admin join-token --client", check=False), "node3 is recorded")
     client.root("dfs join node3 --client", input=fresh)
