@@ -34,7 +34,7 @@ macro_rules! cases {
 }
 
 cases! {
-    fifty_takeovers_cause_no_error,
+    repeated_takeovers_cause_no_error,
     the_successor_invalidates_what_the_kernel_has_cached,
     after_a_crash_old_descriptors_fail_and_bind_mounts_work,
     after_a_crash_no_lookup_leaves_an_old_map_writable,
