@@ -590,7 +590,7 @@ async fn dashboards_and_alerts_name_metrics_that_exist() {
     for state in ["stalled", "blocking"] {
         exposed.insert(format!("dfs_namenode_cluster_client_{state}_seconds"));
     }
-    let deploy = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy");
+    let deploy = Path::new("../deploy");
     for file in ["grafana/cairn.json", "prometheus/cairn.rules.yml"] {
         let text = fs::read_to_string(deploy.join(file)).unwrap();
         let named: Vec<String> = metrics_in(&text)

@@ -57,10 +57,7 @@ impl Entry {
 }
 
 fn recording(level: u32) -> Recording {
-    let path = format!(
-        "{}/recordings/level-{level}.pb.gz",
-        env!("CARGO_MANIFEST_DIR")
-    );
+    let path = format!("recordings/level-{level}.pb.gz");
     let mut bytes = Vec::new();
     let file = std::fs::File::open(path).unwrap();
     GzDecoder::new(file).read_to_end(&mut bytes).unwrap();
