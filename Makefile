@@ -9,10 +9,10 @@ RELEASE_DFS := "$$CARGO_TARGET_DIR/release/dfs"
 # everywhere, so nothing compiles twice.
 TESTED := --workspace --exclude cairn-bench
 # What test-ci runs after test. These steps often wait, so `checks` runs beside them.
-CI_STEPS := '&checks' 'scripts/run-tests ci' 'tests/hadoop/suites contract' scripts/demo-small three-machines \
-	tests/network/run 'tests/http/run proxy' test-package test-python
+CI_STEPS := '&checks' 'scripts/run-tests ci' scripts/demo-small test-package test-python
 # What test-long adds to them.
-LONG_STEPS := doc 'scripts/run-tests long' test-deploy tests/csi/run 'tests/hadoop/suites others' tests/hadoop/parity \
+LONG_STEPS := sim doc 'scripts/run-tests long' three-machines tests/network/run 'tests/http/run proxy' test-deploy \
+	tests/csi/run 'tests/hadoop/suites contract' 'tests/hadoop/suites others' tests/hadoop/parity \
 	tests/hadoop/distcp tests/hadoop/terasort test-hbase test-power tests/shares/run 'tests/http/run lifecycle' \
 	'tests/http/run minio' test-upgrade scripts/mount-proof scripts/test-arm64 test-release scripts/test-git-install test-pip-git
 # With conda-forge's RocksDB, which brings its own C++ runtime, the program needs only glibc 2.34 and libgcc.
@@ -78,9 +78,8 @@ wheel: build # Builds the Python package cairnfs, which carries dfs, in dist/pyt
 	@scripts/tools --install hatchling
 	@$(ENV) cargo build --release -p cairn-cli -p cairn-python && scripts/wheel "$$CARGO_TARGET_DIR/release" dist/python
 
-# What needs only the processor. At the lowest priority, a run of the simulator may wait long for it.
-checks: bootstrap-debug
-	@SIM_TIMEOUT=1800 scripts/steps 'scripts/test-upgrade --build' lint scripts/check-deps test-library test-bench sim
+checks: bootstrap-debug # What needs only the processor.
+	@scripts/steps 'scripts/test-upgrade --build' lint scripts/check-deps test-library test-bench
 
 # These prove nothing without their tools, so a missing one fails them.
 test-long test-guest test-deploy test-hbase test-power: export CAIRN_TOOLS ?= required
