@@ -35,6 +35,8 @@ struct State {
     moved: BTreeMap<InodeId, Instant>,
     /// Each directory among them, with a parent and a name that it has lost.
     old_places: BTreeMap<(InodeId, InodeId, Box<[u8]>), Instant>,
+    /// Each of those directories, with a thread that has looked it up since it moved.
+    walked: BTreeMap<(InodeId, Thread), Instant>,
     /// Inodes that a lookup has found under another name.
     new_names: BTreeMap<InodeId, NewName>,
     retrying: BTreeMap<Thread, Instant>,
@@ -43,6 +45,20 @@ struct State {
     /// The [`place_hash`] of a name that a retry did not find. Only its creation can follow.
     missed: BTreeMap<Thread, u32>,
     next_expiry: Option<Instant>,
+}
+
+impl State {
+    fn old_places(&self, directory: InodeId) -> impl Iterator<Item = (InodeId, &[u8])> {
+        let first = (directory, InodeId(0), Box::<[u8]>::default());
+        let places = self.old_places.range(first..).map(|(place, _)| place);
+        places
+            .take_while(move |it| it.0 == directory)
+            .map(|(_, parent, name)| (*parent, &name[..]))
+    }
+
+    fn has_old_place(&self, directory: InodeId) -> bool {
+        self.old_places(directory).next().is_some()
+    }
 }
 
 #[derive(Debug)]
@@ -64,6 +80,9 @@ impl StalePaths {
             let now = Instant::now();
             state.moved.retain(|_, until| now < *until);
             state.old_places.retain(|_, until| now < *until);
+            let mut walked = std::mem::take(&mut state.walked);
+            walked.retain(|&(directory, _), until| now < *until && state.has_old_place(directory));
+            state.walked = walked;
             state.new_names.retain(|_, it| now < it.until);
             state.retrying.retain(|_, until| now < *until);
             state.found.retain(|_, until| now < *until);
@@ -91,15 +110,29 @@ impl StalePaths {
             .insert((directory, parent, name.into()), until);
     }
 
-    /// The parents and names through which a stale path may lead to a directory.
-    pub(crate) fn old_places(&self, directory: InodeId) -> Vec<(InodeId, Box<[u8]>)> {
+    /// The parents and names through which a stale path may lead a thread to a directory.
+    pub(crate) fn old_places(
+        &self,
+        thread: Thread,
+        directory: InodeId,
+    ) -> Vec<(InodeId, Box<[u8]>)> {
         let state = self.lock();
-        let first = (directory, InodeId(0), Box::<[u8]>::default());
-        let places = state.old_places.range(first..).map(|(place, _)| place);
-        places
-            .take_while(|it| it.0 == directory)
-            .map(|(_, parent, name)| (*parent, name.clone()))
-            .collect()
+        if state.walked.contains_key(&(directory, thread)) {
+            return Vec::new();
+        }
+        let places = state.old_places(directory);
+        places.map(|(parent, name)| (parent, name.into())).collect()
+    }
+
+    /// Records that a thread's lookup has found an inode. If that is a directory which has just moved,
+    /// the kernel replaces its old name with one that it may not cache. So the thread cannot reach the
+    /// directory by a stale name any more.
+    pub(crate) fn note_walked(&self, thread: Thread, inode: InodeId) {
+        let mut state = self.lock();
+        if thread != ANY_THREAD && state.has_old_place(inode) {
+            let until = Instant::now() + WALK_WITHIN;
+            state.walked.insert((inode, thread), until);
+        }
     }
 
     /// Records that an inode got a name at or before this log index. Returns the earliest such index
@@ -210,7 +243,9 @@ impl StalePaths {
 
     /// Whether the kernel may cache a name of this inode that a thread has looked up.
     pub(crate) fn is_cacheable(&self, thread: Thread, inode: InodeId) -> bool {
-        (thread == ANY_THREAD || !self.is_retrying(thread)) && !self.is_found(inode)
+        (thread == ANY_THREAD || !self.is_retrying(thread))
+            && !self.is_found(inode)
+            && !self.lock().has_old_place(inode)
     }
 
     /// Whether a retry may have found this file.

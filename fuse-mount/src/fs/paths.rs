@@ -94,7 +94,7 @@ impl MountedFs {
     async fn may_exist_at_old_path(&self, parent: InodeId, name: &[u8]) -> bool {
         let mut below: Vec<Option<Box<[u8]>>> = vec![Some(name.into())];
         for directory in Vec::from_iter(self.known_ancestors(parent)) {
-            for (above, old_name) in self.paths.old_places(directory) {
+            for (above, old_name) in self.paths.old_places(Thread::current(), directory) {
                 let mut path = below.clone();
                 path.push(Some(old_name));
                 if self.may_exist(above, path).await {

@@ -3,6 +3,7 @@
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 
+use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::operation::RenameMode;
 use cairn_protocol::messages::trash::DeletionOrigin;
 use fuser::{INodeNo, RenameFlags, ReplyEmpty, ReplyEntry, Request};
@@ -35,6 +36,10 @@ impl Adapter {
                     return reply_alias(reply, &fs, place, attributes);
                 }
                 fs.before_entry_reply(attributes).await;
+                if name != "." && name != ".." {
+                    fs.paths
+                        .note_walked(Thread::current(), InodeId(attributes.inode));
+                }
             }
             reply_lookup(reply, &fs, asked, (parent, &name), found);
         };

@@ -301,6 +301,28 @@ fn a_working_directory_follows_renames_elsewhere() {
 }
 
 #[test]
+fn names_are_created_in_a_directory_that_another_mount_has_just_rotated() {
+    let Some((_work, _cluster, one, two)) = setting() else {
+        return;
+    };
+    shell(
+        one.path(),
+        "mkdir -p current next/d && touch next/s next/p next/h file && sync .",
+    );
+    shell(two.path(), "ls current");
+    shell(one.path(), "mv current old && mv next current");
+    eventually("the move has arrived", || {
+        two.path().join("current/d").is_dir()
+    });
+    // Each command is a new process, and the directory at the old path has each of these names.
+    shell(
+        two.path(),
+        "ls old && mkdir old/d && ln -s d old/s && mkfifo old/p && ln file old/h",
+    );
+    assert_eq!(names(&one.path().join("old")), ["d", "h", "p", "s"]);
+}
+
+#[test]
 fn a_working_directory_that_is_removed_has_no_links() {
     let Some((_work, _cluster, one, _two)) = setting() else {
         return;
