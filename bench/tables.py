@@ -6,6 +6,7 @@ from collections.abc import Iterable, Sequence
 from results import Results, Row, Value
 
 NONE = "–"
+SECURED = "cairn-secured"
 _NOT_PEERS = ("local", "cairn")
 
 
@@ -28,10 +29,21 @@ def speedup(row: Row, system: str, reference: str) -> float | None:
     return ours / theirs if row.unit.endswith("/s") else theirs / ours
 
 
+def _ratios(row: Row) -> dict[str, float]:
+    """Cairn's ratio to each peer that has a figure. The secured cluster counts wherever it ran."""
+    cairn = SECURED if SECURED in row.values else "cairn"
+    peers = (it for it in row.values if not it.startswith(_NOT_PEERS))
+    return {peer: value for peer in peers if (value := speedup(row, cairn, peer))}
+
+
+def best_peer(row: Row) -> str | None:
+    ratios = _ratios(row)
+    return min(ratios, key=ratios.__getitem__, default=None)
+
+
 def ratio(row: Row) -> float | None:
-    """How many times better Cairn is than the best peer that has a figure. Below 1, Cairn loses."""
-    ratios = (speedup(row, "cairn", peer) for peer in row.values if not peer.startswith(_NOT_PEERS))
-    return min(filter(None, ratios), default=None)
+    """How many times better Cairn is than the best peer. Below 1, Cairn loses."""
+    return min(_ratios(row).values(), default=None)
 
 
 def ratio_cell(value: float | None) -> str:

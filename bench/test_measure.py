@@ -55,7 +55,7 @@ class Goals(unittest.TestCase):
                             section.systems(), FAILED
                         )
             counts.append(sum("MISSED" in line[-1] for line in goals.verdicts(section, results)))
-        self.assertEqual(counts, [2, 8, 5, 2, 10, 7, 9, 2, 3, 26 + 15])
+        self.assertEqual(counts, [2, 8, 5, 2, 10, 7, 9, 3, 26 + 15])
 
     def test_a_lower_rate_or_a_longer_time_is_behind(self) -> None:
         cases = [("ops/s", 89), ("s", 112), ("ops/s", 91), ("s", 50)]

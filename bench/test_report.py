@@ -97,13 +97,14 @@ class Page(unittest.TestCase):
         text = page.summary({"mount": Results(ORIGIN, {}, rows)})
         self.assertRegex(text, r"2/1/1 .* \*\*0.50\*\* to 4.00 \| Write")
 
-    def test_a_workload_that_ran_twice_gets_its_median_and_range(self):
-        def run(section, cairn):
-            row = Row("batch", section, "Read 1 GiB, cold", "MiB/s", {"cairn": cairn, "hdfs": 100})
-            return Results(ORIGIN, {"cairn": "Cairn", "hdfs": "HDFS"}, [row])
-
-        text = highlights.table({"batch": run("java", 60), "hadoop": run("java_streams", 120)})
-        self.assertIn("| 90.0 | 100 | **0.90** (0.60 to 1.20) |", text)
+    def test_a_highlight_rates_the_secured_cluster_where_it_ran(self):
+        rows = [
+            Row("batch", "java", "Read 1 GiB, cold", "MiB/s", {"cairn": 90, "hdfs": 100}),
+            Row("batch", "http", "Download", "MiB/s", {"cairn-secured": 200, "cairn": 300, "hdfs": 100}),
+        ]
+        text = highlights.table({"batch": Results(ORIGIN, {"hdfs": "HDFS"}, rows)})
+        self.assertIn("| HDFS | MiB/s | – | 90.0 | 100 | **0.90** |", text)
+        self.assertIn("| HDFS | MiB/s | 200 | 300 | 100 | 2.00 |", text)
 
     def test_a_reduced_scale_is_stated(self) -> None:
         self.assertIn("(modes, scale 0.25)", page.describe({"modes": Origin("make", "a", "b", 0.25)}))

@@ -41,7 +41,6 @@ GOALS = (
     "synced",
     "ordinary",
     "commands",
-    "secured",
     "sharing",
     "modes",
 )

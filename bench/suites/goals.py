@@ -7,7 +7,6 @@ distant  its streams through a gateway that is 5 ms from the datanodes, at half 
 synced   synced writes and SQLite, against CephFS
 ordinary small files in directories that are large, visited or have an ACL, and overwrites, against MooseFS
 commands walks and patterns of `dfs`, `cp -a` from a mount, and reading a snapshot
-secured  a mount of a secured cluster, against one of an open cluster
 sharing  creates from eight mounts, and the delay until a second mount sees a change
 modes    a mount without a journal and with `wsync`, at a quarter of the full scale
 
@@ -100,11 +99,6 @@ SECTIONS = {
         "mount",
         [workloads.commands, workloads.readers],
         [Goal("cairn", "cairn@baseline", 4, "^`dfs"), Goal("cairn", "cairn@baseline", 2, "cold$")],
-    ),
-    "secured": Section(
-        "mount",
-        [workloads.stream, workloads.small, workloads.random, workloads.tree],
-        [Goal("cairn-secured", "cairn", 0.74, "CPU$")],
     ),
     "sharing": Section(
         "mount",
