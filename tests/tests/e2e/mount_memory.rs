@@ -7,8 +7,6 @@ use crate::program::Cluster;
 
 /// MiB that go through it. `CAIRN_MOUNT_MIB` asks for more.
 const MIB: &str = "256";
-/// The defaults add up to more than a test run writes.
-const BUDGETS: [&str; 2] = ["-o", "write_back_max=64M,read_ahead_max=64M"];
 /// Most memory that the process may ever have had, in KiB: what is in flight (64 MiB) and read ahead (64 MiB), with what the allocator keeps, and
 /// the program itself.
 const PEAK_KIB: u64 = 256 << 10;
@@ -28,7 +26,7 @@ fn memory_stays_what_it_is_however_much_is_written_and_read() {
     }
     let work = tempfile::tempdir().expect("a directory");
     let cluster = Cluster::up(&work, &[]);
-    let mounted = Mounted::on(&cluster, work.path().join("mnt"), &BUDGETS);
+    let mounted = Mounted::on(&cluster, work.path().join("mnt"), &[]);
     let mib = std::env::var("CAIRN_MOUNT_MIB").unwrap_or_else(|_| MIB.to_owned());
     let mut peaks = vec![("at first", peak_kib(mounted.pid()))];
     for (what, line) in [
