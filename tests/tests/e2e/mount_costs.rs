@@ -7,7 +7,7 @@ use std::path::Path;
 
 use rustix::fs::XattrFlags;
 
-use crate::mounted::{Mounted, can_mount, shell};
+use crate::mounted::{Mounted, can_mount, has, shell};
 use crate::program::{Cluster, eventually, free_ports, requests};
 
 /// What a synced append of less than a checksum block adds to the `.sum` files: two records on each of three replicas.
@@ -130,7 +130,7 @@ fn the_kernel_keeps_what_it_was_told_and_a_listing_brings_attributes() {
 
 #[test]
 fn what_needs_no_wait_is_answered_by_the_thread_that_took_the_request() {
-    if !can_mount() {
+    if !can_mount() || !has("strace") {
         return;
     }
     let work = tempfile::tempdir().expect("a directory");
@@ -138,21 +138,22 @@ fn what_needs_no_wait_is_answered_by_the_thread_that_took_the_request() {
     let mounted = Mounted::on(&cluster, work.path().join("mnt"), &["-o", "wsync"]);
     let handed_on = |mounted: &Mounted, directory: &str| {
         shell(mounted.path(), &format!("mkdir {directory}"));
-        let before = (mounted.requests(), mounted.handed_on());
-        for number in 0..100 {
-            let path = mounted.path().join(format!("{directory}/{number}"));
-            write_in_pieces(&path);
-            fs::read(path).expect("read it");
-        }
-        let asked = mounted.requests() - before.0;
-        assert!(asked >= 1000, "{asked} requests");
-        mounted.handed_on() - before.1
+        mounted.handed_on_during(|| {
+            let before = mounted.requests();
+            for number in 0..100 {
+                let path = mounted.path().join(format!("{directory}/{number}"));
+                write_in_pieces(&path);
+                fs::read(path).expect("read it");
+            }
+            let asked = mounted.requests() - before;
+            assert!(asked >= 1000, "{asked} requests");
+        })
     };
     // Each create and each close waits for the cluster.
     let count = handed_on(&mounted, "waited");
     assert!(count >= 200, "{count}");
 
-    // Directories are delegated only once the mount hears of changes. What is left are threads that wake each other.
+    // Directories are delegated only once the mount hears of changes.
     let (mounted, mut round) = (mounted.afresh(&cluster), 0);
     eventually(
         "fewer requests are handed on than one for each file",

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::program::{Cluster, Finished, eventually, finish, signal};
+use crate::program::{Cluster, Finished, Running, eventually, finish, signal};
 pub(crate) use crate::tools::has;
 use crate::tools::{requires, succeeds};
 
@@ -151,21 +151,37 @@ impl Mounted {
 
     /// How many requests the kernel has sent so far: each is one read(2) of the device by one of these threads.
     pub(crate) fn requests(&self) -> u64 {
-        self.calls_of("fuser", "syscr")
-    }
-
-    /// At most so many of them were answered by the runtime's threads instead: each is one writev(2) there.
-    pub(crate) fn handed_on(&self) -> u64 {
-        self.calls_of("tokio", "syscw")
-    }
-
-    /// A counter of `/proc/PID/io`, summed over the threads whose names begin so.
-    fn calls_of(&self, threads: &str, counter: &str) -> u64 {
-        let line = format!(
-            "for thread in $(grep -ls ^{threads} */comm); do grep ^{counter} ${{thread%comm}}io; done"
-        );
-        let counts = shell(Path::new(&format!("/proc/{}/task", self.pid())), &line);
+        let line = "for thread in $(grep -ls ^fuser */comm); do grep ^syscr ${thread%comm}io; done";
+        let counts = shell(Path::new(&format!("/proc/{}/task", self.pid())), line);
         counts.split_whitespace().flat_map(str::parse::<u64>).sum()
+    }
+
+    /// How many requests the runtime's threads answer during `work`, instead of the threads that took them.
+    /// This needs `strace`: the kernel's counters also include wake-ups, which a busy machine multiplies.
+    pub(crate) fn handed_on_during(&self, work: impl FnOnce()) -> usize {
+        let trace = tempfile::NamedTempFile::new().expect("a file");
+        let mut strace = Command::new("strace");
+        strace.args(["--follow-forks", "--decode-pids=comm", "--trace=writev"]);
+        strace.args([
+            "--trace-path=/dev/fuse",
+            "--attach",
+            &self.pid().to_string(),
+        ]);
+        let strace = Running::start(strace.arg("--output").arg(trace.path()));
+        let calls = || fs::read_to_string(trace.path()).expect("the trace");
+        eventually("strace sees a reply", || {
+            rustix::fs::statfs(self.path()).expect("statfs");
+            calls().contains("writev(")
+        });
+        let replies = || {
+            let is_reply = |line: &&str| line.contains("<tokio") && line.contains("writev(");
+            calls().lines().filter(is_reply).count()
+        };
+        let before = replies();
+        work();
+        signal("INT", strace.id());
+        strace.finish();
+        replies() - before
     }
 
     /// `umount`, as people do it; the process then ends by itself, well.
