@@ -147,7 +147,8 @@ impl Overlay {
     /// Joins a write to the gathered range that ends where it begins, within one packet. Sending
     /// the packet then needs no second copy of it.
     fn extend(&mut self, offset: u64, bytes: &[u8]) -> bool {
-        let Some((start, dirty)) = self.ranges.range_mut(..offset).next_back() else {
+        let mut earlier = self.ranges.range_mut(..offset);
+        let Some((start, dirty)) = earlier.next_back() else {
             return false;
         };
         let length = dirty.len();
@@ -158,8 +159,16 @@ impl Overlay {
             return false;
         }
         let total = length + bytes.len();
-        // At most half of it is empty, so that memory is at most twice what is counted.
-        let capacity = total.next_power_of_two();
+        // At most half of it is empty, so that memory is at most twice what is counted. A whole
+        // packet before it counts too: a stream whose buffers grew in steps would fragment the heap.
+        let follows_packet = earlier.next_back().is_some_and(|(previous, dirty)| {
+            dirty.len() == PACKET_BYTES && previous + PACKET_BYTES as u64 == *start
+        });
+        let capacity = if follows_packet {
+            PACKET_BYTES
+        } else {
+            total.next_power_of_two()
+        };
         if let Content::Shared(shared) = &dirty.content {
             let mut growing = BytesMut::with_capacity(capacity);
             growing.extend_from_slice(shared);

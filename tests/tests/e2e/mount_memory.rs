@@ -7,8 +7,8 @@ use crate::program::Cluster;
 
 /// MiB that go through it. `CAIRN_MOUNT_MIB` asks for more.
 const MIB: &str = "256";
-/// Most memory that the process may ever have had, in KiB: what is in flight (64 MiB) and read ahead (64 MiB), with what the allocator keeps, and
-/// the program itself.
+/// Most memory that the process may ever have had, in KiB: what is in flight (144 MiB for one replication) or read ahead
+/// (128 MiB), with what the allocator keeps, and the program itself.
 const PEAK_KIB: u64 = 256 << 10;
 
 /// The largest resident set of a process, in KiB.

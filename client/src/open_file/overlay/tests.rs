@@ -7,7 +7,7 @@ use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::{Just, Strategy, prop_oneof, proptest};
 
-use super::{Overlay, Taken, UNIT_PIECES_MAX};
+use super::{Content, Overlay, Taken, UNIT_PIECES_MAX};
 use crate::write::packet::PACKET_BYTES;
 
 const PACKET: u64 = PACKET_BYTES as u64;
@@ -238,6 +238,21 @@ fn writes_that_follow_each_other_fill_packets_and_the_rest_waits() {
     let lengths: Vec<usize> = taken.iter().map(|taken| taken.length).collect();
     assert_eq!(lengths, [PACKET_BYTES, PACKET_BYTES]);
     assert_eq!(overlay.gathered_bytes(), 5000);
+}
+
+#[test]
+fn only_a_range_after_a_whole_packet_gets_a_whole_buffer_at_once() {
+    let mut overlay = Overlay::default();
+    overlay.write(0, Bytes::from(vec![7; PACKET_BYTES]));
+    let capacities = [PACKET, 3 * PACKET].map(|start| {
+        overlay.write(start, Bytes::from(vec![7; 1024]));
+        overlay.write(start + 1024, Bytes::from(vec![7; 1024]));
+        match &overlay.ranges[&start].content {
+            Content::Growing(bytes) => bytes.capacity(),
+            Content::Shared(_) => panic!("the writes were not joined"),
+        }
+    });
+    assert_eq!(capacities, [PACKET_BYTES, 2048]);
 }
 
 #[test]
