@@ -17,8 +17,11 @@ use tempfile::TempDir;
 /// Longest wait for anything. It says that a test hangs; nothing is measured by it.
 const PATIENCE: Duration = Duration::from_secs(240);
 
-/// The program under test: `target/<profile>/dfs`. A test is in `<profile>/build/<crate>/<hash>/out`.
+/// The program under test: `$DFS`, or else `target/<profile>/dfs`. A test is in `<profile>/build/<crate>/<hash>/out`.
 pub(crate) fn binary() -> PathBuf {
+    if let Some(chosen) = std::env::var_os("DFS") {
+        return chosen.into();
+    }
     let own = std::env::current_exe().expect("this test is a file");
     let profile = own
         .ancestors()
