@@ -156,10 +156,10 @@ fn what_needs_no_wait_is_answered_by_the_thread_that_took_the_request() {
     // Directories are delegated only once the mount hears of changes.
     let (mounted, mut round) = (mounted.afresh(&cluster), 0);
     eventually(
-        "fewer requests are handed on than one for each file",
+        "fewer requests are handed on than one for two files",
         || {
             round += 1;
-            handed_on(&mounted, &round.to_string()) < 100
+            handed_on(&mounted, &round.to_string()) < 50
         },
     );
     mounted.unmount();
